@@ -3,6 +3,7 @@ package weir
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"regexp"
@@ -39,8 +40,12 @@ func (i *Instance) Test(sample Sample) (Verdict, error) {
 
 // valueAt returns the cell of a path in a JSON document, or the error for which weir would fail the message.
 func valueAt(document string, path Field) (cell string, ok bool, err error) {
+	const quoted, plain = `\[("(?:[^"\\]|\\.)*")]`, `[^\s.[\]*"']+`
+	if !regexp.MustCompile(`^(` + quoted + `|` + plain + `)(` + quoted + `|\.` + plain + `)*$`).MatchString(path.name) {
+		return "", false, errors.New("invalid path")
+	}
 	value := json.RawMessage(document)
-	steps := regexp.MustCompile(`\[("(?:[^"\\]|\\.)*")]|[^.[]+`)
+	steps := regexp.MustCompile(quoted + `|` + plain)
 	for _, step := range steps.FindAllStringSubmatch(path.name, -1) {
 		var members map[string]json.RawMessage
 		if err := json.Unmarshal(value, &members); err != nil {
@@ -71,7 +76,11 @@ func valueAt(document string, path Field) (cell string, ok bool, err error) {
 		err = json.Unmarshal(value, &float)
 		number = int64(math.Float64bits(float))
 	default:
-		err = json.Unmarshal(regexp.MustCompile(`\.0+$`).ReplaceAll(value, nil), &number)
+		var float float64
+		err = json.Unmarshal(value, &number)
+		if err != nil && json.Unmarshal(value, &float) == nil && float == math.Trunc(float) && math.Abs(float) < 1<<53 {
+			number, err = int64(float), nil
+		}
 	}
 	return strconv.FormatInt(number, 10), true, err
 }

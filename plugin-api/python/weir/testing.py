@@ -15,6 +15,10 @@ from ._transform import Changes, Transform, to_changes
 
 __all__ = ["MessageValues", "apply", "evaluate", "list_topics", "put_table"]
 
+# The two forms of a name in a path.
+_QUOTED = r'\[("(?:[^"\\]|\\.)*")]'
+_PLAIN = r"""([^\s.[\]*"']+)"""
+
 # The local time zone of every extension.
 if hasattr(time, "tzset"):
     os.environ["TZ"] = "UTC"
@@ -87,8 +91,10 @@ def _to_bytes(payload: object) -> bytes:
 
 def _value_at(path: str, path_type: str, document: str) -> object:
     """Raises where weir would fail the message."""
+    if not re.fullmatch(rf"(?:{_QUOTED}|{_PLAIN})(?:{_QUOTED}|\.{_PLAIN})*", path):
+        raise ValueError(f"invalid path {path!r}")
     value = json.loads(document or "null")
-    for quoted, name in re.findall(r'\[("(?:[^"\\]|\\.)*")]|([^.[]+)', path):
+    for quoted, name in re.findall(f"{_QUOTED}|{_PLAIN}", path):
         if not isinstance(value, dict | None):
             raise TypeError(f"{path} does not lead through objects")
         value = (value or {}).get(name or json.loads(quoted))
@@ -99,7 +105,9 @@ def _value_at(path: str, path_type: str, document: str) -> object:
             return json.dumps(value)
         case "f64", int() | float() if not isinstance(value, bool):
             return float(value)
-        case "i64", int() | float() if not isinstance(value, bool) and value % 1 == 0 and abs(value) < 2**63:
+        case "i64", int() if not isinstance(value, bool) and -(2**63) <= value < 2**63:
+            return value
+        case "i64", float() if value.is_integer() and abs(value) < 2**53:
             return int(value)
     raise TypeError(f"{path} is {value!r}, but is declared as {path_type}")
 

@@ -136,25 +136,25 @@ export class Cursor {
     return column(this.row) as string | undefined;
   }
 
-  /** Returns an integer of the payload likewise. It is rounded beyond 2^53. */
+  /** Returns an integer of the payload, or `undefined`. It is rounded beyond 2^53. */
   payloadNumber(path: string): number | undefined {
     const column = this.#payloadNumbers[path] ?? this.undeclared("payloadNumbers", path);
     return column(this.row) as number | undefined;
   }
 
-  /** Returns any number of the payload likewise. */
+  /** Returns any number of the payload, or `undefined`. */
   payloadFloat(path: string): number | undefined {
     const column = this.#payloadFloats[path] ?? this.undeclared("payloadFloats", path);
     return column(this.row) as number | undefined;
   }
 
-  /** Returns a boolean of the payload likewise. */
+  /** Returns a boolean of the payload, or `undefined`. */
   payloadBool(path: string): boolean | undefined {
     const column = this.#payloadBools[path] ?? this.undeclared("payloadBools", path);
     return column(this.row) as boolean | undefined;
   }
 
-  /** Returns any value of the payload likewise, such as a list, in the types of {@link decodedPayload}. */
+  /** Returns any value of the payload, such as a list, or `undefined`. It has the types of {@link decodedPayload}. */
   payloadValue(path: string): unknown {
     const json = (this.#payloadValues[path] ?? this.undeclared("payloadValues", path))(this.row);
     return json === undefined ? undefined : parseExact(json as string);

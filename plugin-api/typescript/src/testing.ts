@@ -57,10 +57,17 @@ function toBytes(payload: unknown = ""): Uint8Array {
   return new TextEncoder().encode(typeof payload === "string" ? payload : JSON.stringify(payload));
 }
 
+// The two forms of a name in a path.
+const QUOTED = String.raw`\[("(?:[^"\\]|\\.)*")\]`;
+const PLAIN = String.raw`[^\s.[\]*"']+`;
+
 /** Throws where weir would fail the message. */
 function valueAt(path: string, group: PathGroup, document: string): unknown {
+  if (!new RegExp(`^(${QUOTED}|${PLAIN})(${QUOTED}|\\.${PLAIN})*$`).test(path)) {
+    throw new SyntaxError(`invalid path ${path}`);
+  }
   let value = parseExact(document || "null");
-  for (const [step, quoted] of path.matchAll(/\[("(?:[^"\\]|\\.)*")\]|[^.[]+/g)) {
+  for (const [step, quoted] of path.matchAll(new RegExp(`${QUOTED}|${PLAIN}`, "g"))) {
     if (typeof value !== "object" || Array.isArray(value)) {
       throw new TypeError(`${path} does not lead through objects`);
     }
@@ -69,14 +76,16 @@ function valueAt(path: string, group: PathGroup, document: string): unknown {
   }
   if (value === null) return undefined;
   if (group === "payloadValues") return stringifyExact(value);
+  const isInteger =
+    typeof value === "bigint" ? BigInt.asIntN(64, value) === value : Number.isSafeInteger(value);
   if (typeof value === "bigint") value = Number(value);
   const fits = {
     payloadTexts: typeof value === "string",
-    payloadNumbers: Number.isInteger(value),
+    payloadNumbers: isInteger,
     payloadFloats: typeof value === "number",
     payloadBools: typeof value === "boolean",
   }[group];
-  if (!fits) throw new TypeError(`${path} is ${stringifyExact(value)}, but is among the ${group}`);
+  if (!fits) throw new TypeError(`${path} is ${stringifyExact(value)}, but is declared in ${group}`);
   return value;
 }
 

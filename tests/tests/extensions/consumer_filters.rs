@@ -110,7 +110,7 @@ fn misleading_filter_is_refused_from_a_consumer_a_group_and_a_class_configuratio
     let (mut group, converting) = (connect(&weir), r#"{"expression": "int(timestamp(5)) > 0"}"#);
     let mut upload = |reference: &str| register(&mut group, "g", "p.F", reference.as_bytes()).remark;
     for (refusal, remedy) in [
-        (subscribe(&weir, "s", "weir.filter", "cel:topic != 'u'").err().unwrap(), "topic.matches"),
+        (subscribe(&weir, "s", "weir.filter", "cel:int(timestamp(5)) > 0").err().unwrap(), "getSeconds"),
         (upload(&format!("weir:class=weir.Cel {converting}")), "getSeconds"),
         (upload(r#"weir:class=weir.Tag {"expression": "a", "expression": "b"}"#), "twice"),
         (
@@ -120,7 +120,7 @@ fn misleading_filter_is_refused_from_a_consumer_a_group_and_a_class_configuratio
     ] {
         assert!(refusal.contains(remedy), "{refusal}");
     }
-    drop(subscribe(&weir, "s", "weir.filter", "cel:topic != 'persistent://public/default/u'").unwrap());
+    drop(subscribe(&weir, "s", "weir.filter", "cel:topic != 'u'").unwrap());
     check_registered(&mut group, "g", "p.F", br#"weir:class=weir.Cel {"expression": "topic != 'U'"}"#);
 }
 

@@ -109,5 +109,5 @@ fn name_that_no_message_has_is_reported_and_failures_name_their_subscription() {
     );
     let preview =
         weir.command(&["filter", "bind", "--topic", "t8", "--dry-run", "--cel", "!has(payload.emial)"]);
-    assert!(String::from_utf8_lossy(&preview.stderr).contains("but there is \"email\""), "{preview:?}");
+    assert!(String::from_utf8_lossy(&preview.stderr).contains("but there is payload.email"), "{preview:?}");
 }

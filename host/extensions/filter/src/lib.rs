@@ -90,6 +90,4 @@ pub use rewrites::Rewrites;
 pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use spans::Spans;
 pub use tenant::{owner_of, tenant_of, tenant_of_target};
-pub use weir_cel::check_paths;
-pub use weir_runtime::wall_clock_readings;
 pub use workers::{EvaluationHandle, HungCall, Panicked, SubscriptionSchedule, TopicSchedule, Workers};

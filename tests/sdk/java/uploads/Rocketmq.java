@@ -80,6 +80,7 @@ public class Rocketmq implements MessageFilter {
                 kept = JSON.parseObject(new String(message.getBody(), StandardCharsets.UTF_8));
                 yield earlier.equals("null") || earlier.equals(text);
             }
+            case "again" -> FastjsonCalls.removeTwice(message);
             default -> throw new IllegalArgumentException(name);
         };
     }
@@ -133,6 +134,16 @@ final class FastjsonCalls {
             return describe(JSONObject.parseObject(text));
         }));
         return String.join("|", results);
+    }
+
+    /** One call parses one text twice, and each time gives a new object. */
+    static String removeTwice(MessageExt message) {
+        String text = new String(message.getBody(), StandardCharsets.UTF_8);
+        List<Object> removed = new ArrayList<>();
+        for (int i = 0; i < 2; i++) {
+            removed.add(JSON.parseObject(text).remove("a"));
+        }
+        return removed.toString();
     }
 
     static String attempt(Supplier<Object> call) {

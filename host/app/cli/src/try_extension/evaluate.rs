@@ -104,8 +104,7 @@ impl Evaluator {
                 .warnings(format)
                 .iter()
                 .chain(
-                    &weir_filter::check_paths(weir_types::Field::paths(self.filter.fields()), format)
-                        .warnings,
+                    &weir_cel::check_paths(weir_types::Field::paths(self.filter.fields()), format).warnings,
                 )
                 .map(|finding| finding.text().to_owned())
                 .chain(filter.check_schemas(&[schemas]).err())

@@ -138,7 +138,10 @@ impl Chains {
                     let is_new = !is_stored && !holds_copies(topic);
                     let mut unchecked = UncheckedNames::of(&affected.binding);
                     unchecked.fields.extend(own.paths().map(PayloadPath::read));
-                    if schemas.latest(topic).is_ok_and(|it| Format::cached(it).shapes()[0].is_some()) {
+                    // A schema has its own check, and names are collected only from redacted messages.
+                    if affected.binding.sees_original()
+                        || schemas.latest(topic).is_ok_and(|it| Format::cached(it).shapes()[0].is_some())
+                    {
                         (unchecked.fields, unchecked.compared) = Default::default();
                     }
                     let rules = unchecked.rules.take();

@@ -118,6 +118,10 @@ impl Names {
                 continue;
             }
             let absent = format!("no recent message has payload.{field}");
+            if field.strip_prefix("payload.").is_some_and(|rest| self.0.contains_key(rest)) {
+                warnings.insert(Advice(format!("{absent}; remove the extra \"payload.\" from the path")));
+                continue;
+            }
             warnings.extend(
                 match (
                     self.instead_of(field, |name| fields.iter().any(|it| it == name)),
@@ -259,6 +263,7 @@ mod tests {
             (cel("string(payload.priority) == '9' && int(payload.id) > 1 && 'a' in payload.tags"), ""),
             (cel("payload.id == 7 || payload.id == '7' || has(payload.deleted)"), ""),
             (cel("!has(payload.error)"), "no recent message has payload.error"),
+            (cel("!has(payload.payload.id)"), "remove the extra"),
             (cel("!has(payload.price)"), "but there is payload.items.price"),
         ] {
             let binding = serde_json::json!({ "topic": "t", "filters": [filter], "origin": "rest" });

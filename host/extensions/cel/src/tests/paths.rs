@@ -203,3 +203,23 @@ fn another_type_fails_the_message_and_gets_a_warning_from_the_schema() {
         );
     }
 }
+
+#[test]
+fn integer_key_of_a_protobuf_map_is_named_by_its_digits() {
+    use base64::Engine as _;
+    let text = |number, text: &str| field(number, Err(text.as_bytes()));
+    let member = |name, number, label, kind, more: Vec<u8>| {
+        let parts = [text(1, name), field(3, Ok(number)), field(4, Ok(label)), field(5, Ok(kind)), more];
+        field(2, Err(&parts.concat()))
+    };
+    let is_map_entry = field(7, Err(&field(7, Ok(1))));
+    let entry =
+        [text(1, "MEntry"), member("key", 1, 1, 5, vec![]), member("value", 2, 1, 9, vec![]), is_map_entry];
+    let record = [text(1, "R"), member("m", 1, 3, 11, text(6, ".R.MEntry")), field(3, Err(&entry.concat()))];
+    let file = [text(1, "m.proto"), field(4, Err(&record.concat())), text(12, "proto3")];
+    let set = base64::prelude::BASE64_STANDARD.encode(field(1, Err(&file.concat())));
+    let format = format("PROTOBUF_NATIVE", &json!({ "fileDescriptorSet": set, "rootMessageTypeName": "R" }));
+    let payload = field(1, Err(&[field(1, Ok(1)), text(2, "x")].concat()));
+    assert_eq!(declared(r#"m["1"]"#, "text", &payload, Some(&format)), Ok(Some(r#""x""#.to_owned())));
+    assert_eq!(declared("m.2", "text", &payload, Some(&format)), Ok(None));
+}

@@ -6,8 +6,9 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Instant;
 
-use weir_filter::{Outcome, Pinned, Spans, Worker, wall_clock_readings};
+use weir_filter::{Outcome, Pinned, Spans, Worker};
 use weir_pipeline::{EntryTask, EvaluationPurpose, FollowingChunks, Hooks, Indexes, Job, TaskAction};
+use weir_runtime::wall_clock_readings;
 use weir_types::position::next;
 use weir_types::{Field, MessagePosition, Position, StoredEntry};
 

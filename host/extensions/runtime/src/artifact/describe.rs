@@ -77,7 +77,7 @@ impl Description {
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum RawField {
-    /// An SDK adds a `field` that 2.0.0 quotes when it refuses the declaration, so this comes first.
+    /// This must come first: a path also has a member `field`, whose text 2.0.0 quotes when it refuses the artifact.
     Path {
         payload: String,
         #[serde(rename = "as")]

@@ -123,7 +123,7 @@ impl BatchEncoder {
                     break layout;
                 }
             };
-            // An interpreter would take longer to find that out than to parse the text.
+            // The flag lets a guest skip decoding UTF-8. The check is cheap here, and slow in an interpreter.
             if column.kind != CellKind::Number && is_ascii(buffer, &layout, rows.len()) {
                 layout.flags |= ASCII;
             }

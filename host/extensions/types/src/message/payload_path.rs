@@ -1,4 +1,5 @@
-//! A value of the payload that an extension declares by its path and type. It means what that path means in CEL.
+//! A value of the payload that an extension declares by its path and type. It has the value that CEL reads
+//! there. Where CEL fails because a member is absent, it is missing.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -179,7 +180,11 @@ fn member<'v, 'a, 's>(
             selection.field(name.as_bytes()).and_then(|(index, part)| Some((values[index].as_ref()?, part))),
         ),
         Value::Map(entries) => {
-            let entry = entries.iter().rfind(|(key, _)| matches!(key, Value::Text(key) if key == name));
+            let entry = entries.iter().rfind(|(key, _)| match key {
+                Value::Text(key) => key == name,
+                // Protobuf's integers and bools are named as in JSON.
+                _ => key.to_string() == name,
+            });
             Some(entry.map(|(_, value)| (value, selection)))
         }
         Value::Null => Some(None),
@@ -199,7 +204,7 @@ fn describe(value: &Value<'_>) -> &'static str {
         Value::Bool(_) => "a bool",
         Value::Int(_) => "an integer",
         Value::UInt(_) | Value::Double(_) | Value::Decimal(_) | Value::LongNumber(_) => {
-            "a number with a fraction or many digits"
+            "a number that is not an exact integer of 64 bits"
         }
         Value::Text(_) => "a string",
         Value::Bytes(_) => "bytes",

@@ -45,6 +45,11 @@ final class ScannedIndex extends JsonIndex {
     }
 
     @Override
+    public JsonIndex unused() {
+        return built(0) == null ? this : new ScannedIndex(words, textAt / Long.BYTES);
+    }
+
+    @Override
     public int kind(int token) {
         return (int) words[token] & 0xff;
     }

@@ -29,7 +29,10 @@ public final class TestMessage extends Message {
     private static final Set<Field> NUMBERS = EnumSet.of(Field.PUBLISH_TIME, Field.EVENT_TIME, Field.SEQUENCE_ID,
             Field.SCHEMA_VERSION, Field.REDELIVERY_COUNT, Field.ROCKETMQ_QUEUE, Field.ROCKETMQ_OFFSET,
             Field.DELIVER_AT_TIME);
-    private static final Pattern STEP = Pattern.compile("\\[(\"(?:[^\"\\\\]|\\\\.)*\")]|[^.\\[]+");
+    private static final String QUOTED = "\\[(\"(?:[^\"\\\\]|\\\\.)*\")]";
+    private static final String PLAIN = "[^\\s.\\[\\]*\"']+";
+    private static final Pattern STEP = Pattern.compile(QUOTED + "|" + PLAIN);
+    private static final Pattern PATH = Pattern.compile("(%1$s|%2$s)(%1$s|\\.%2$s)*".formatted(QUOTED, PLAIN));
 
     private final Map<Field, byte[]> values = new EnumMap<>(Field.class);
     private final Map<Field, Long> numbers = new EnumMap<>(Field.class);
@@ -108,6 +111,9 @@ public final class TestMessage extends Message {
 
     @Override
     protected Object readPath(Paths.Declaration path) {
+        if (!PATH.matcher(path.path()).matches()) {
+            throw new IllegalArgumentException("invalid path " + path.path());
+        }
         Json value = decodedPayload().isPresent() || payload().length == 0 ? decodedPayload() : json();
         for (Matcher step = STEP.matcher(path.path()); value.isPresent() && step.find();) {
             String name = step.group(1) == null ? step.group() : Json.parse(step.group(1)).asString();

@@ -27,7 +27,7 @@ pub fn names_of_path(path: &str) -> Result<Vec<String>, String> {
     steps(path).ok().and_then(|steps| steps.into_iter().map(name).collect()).ok_or_else(|| {
         format!(
             "invalid path {path:.200?}: expected at most {MAX_PATH_STEPS} names with dots between them, such as customer.tier, and \
-             [\"…\"] for any other name; read a list as a whole value"
+             [\"…\"] with double quotes for any other name; read a list as a whole value"
         )
     })
 }
