@@ -55,7 +55,7 @@ def wrong_changes(site, reader, weir, selector):
         if site.sent == 300:
             until("a report", lambda: site.run(weir, "gateway", "status").stdout, lambda text: "and rewind" in text)
         printed = reader.follow(weir)
-        assert "messages back" in printed and "may have had" not in printed, printed
+        assert "messages back" in printed and "may be duplicates" not in printed, printed
         assert not site.missing(), printed
 
 

@@ -166,10 +166,38 @@ class Model(contextlib.ExitStack):
         repeated = sorted(n for n, times in (self.received - before).items() if times > 1 or n in before)
         # Either of two wrong filters may have evaluated a message.
         if mistake == "two bindings":
-            assert "it may have had" in self.printed, context
+            assert "may be duplicates" in self.printed, context
             repeated = [n for n in repeated if n % 3 != 1 and n % 4 != 1]
         assert not repeated, f"{repeated} have arrived twice, {context}"
         assert json.loads(self.run("quarantine", "list", self.topic, "-s", "s", "-o", "json")) == [], context
+
+    def release_under_a_quota(self):
+        """A rewind would exceed the quota, and the broker would skip the messages."""
+        self.run("filter", "bind", *self.selector, "--cel", f"{RIGHT} && payload.m == 1")
+        self.publish(40)
+        self.drain()
+        self.bind(RIGHT)
+        listing = ["quarantine", "list", self.topic, "-s", "s", "-o", "json"]
+        held, namespace = json.loads(self.run(*listing)), self.topic.rpartition("/")[0]
+        quota = {"limitSize": 100, "limitTime": -1, "policy": "consumer_backlog_eviction"}
+        self.broker.call("POST", f"/admin/v2/namespaces/{namespace}/backlogQuota", quota)
+        command = [self.binary, "quarantine", "release", self.topic, "-s", "s", "--all", f"--url={self.weirs[0].admin}"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert done.returncode == 1 and "backlog quota" in done.stderr, done
+        assert held and len(json.loads(self.run(*listing))) == len(held)
+
+    def pause_under_large_messages(self):
+        """They exceed the memory of a paused consumer, which must reconnect without splitting or repeating one."""
+        topic, client = f"{self.topic}-large", self.weirs[0].client
+        consumer = client.subscribe(topic, "s")
+        self.run("subscription", "pause", topic, "-s", "s")
+        producer = client.create_producer(topic, chunking_enabled=True, batching_enabled=False)
+        for n in range(4):
+            producer.send(bytes([n]) * 6_000_000)
+        self.run("subscription", "resume", topic, "-s", "s")
+        assert [consumer.receive(60_000).data()[0] for _ in range(4)] == [0, 1, 2, 3]
+        producer.close()
+        consumer.close()
 
 
 def run(arguments, cluster, seed):
@@ -182,3 +210,6 @@ def run(arguments, cluster, seed):
         for mistake, disturbance in zip(mistakes, model.rng.sample(DISTURBANCES, len(DISTURBANCES)), strict=False):
             print(f"seed {seed}, {mistake}, {disturbance}", flush=True)
             model.round(mistake, disturbance)
+        if cluster:
+            model.pause_under_large_messages()
+            model.release_under_a_quota()

@@ -166,7 +166,7 @@ async fn end_recoveries(bindings: &Bindings, relay: &Relay<'_>) -> ApiResult<()>
             _ => false,
         };
         let (moved, check) = match subscription_in(parts) {
-            Some((named, own, _)) if named.base() == topic && own == name => {
+            Some((named, own, rest)) if named.base() == topic && own == name && moves_cursor(&rest) => {
                 let start = Vec::from_iter(parts.uri.path().split('/').take(9)).join("/");
                 (named, format!("{start}/properties"))
             }
@@ -179,6 +179,12 @@ async fn end_recoveries(bindings: &Bindings, relay: &Relay<'_>) -> ApiResult<()>
         }
     }
     Ok(())
+}
+
+/// Returns whether the path below a subscription moves its cursor. An empty one deletes it.
+fn moves_cursor(path: &[String]) -> bool {
+    path.first()
+        .is_none_or(|it| ["", "resetcursor", "skip", "skip_all", "expireMessages"].contains(&it.as_str()))
 }
 
 struct Relay<'a> {

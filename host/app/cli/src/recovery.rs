@@ -102,8 +102,9 @@ fn obstacle(recovery: &Recovery) -> Option<&'static str> {
              `weir filter list` hide what they must, and then run the commands",
         ),
         (false, true) => Some(
-            "an instance has not confirmed the rollback, and could reject the messages again; run the commands once \
-             `weir gateway status` shows that every instance has it or has stopped",
+            "an instance has not confirmed the rollback, and could reject the messages again; wait until `weir gateway \
+             status` shows that it has, or run `weir gateway forget NAME` if it has stopped, and then repeat the rollback \
+             with --rewind and with --to for the version that it has restored",
         ),
         (false, false) => None,
     }
@@ -125,7 +126,7 @@ fn print_rewind(rewind: &Rewind) {
         match (&rewind.doubt, rewind.doubtful) {
             (Some(doubt), 0) => output::line(&format!("    {doubt}")),
             (Some(doubt), count) => {
-                output::line(&format!("    it may have had {count} of them already: {doubt}"));
+                output::line(&format!("    {count} of them may be duplicates: {doubt}"));
             }
             (None, _) => {}
         }

@@ -36,7 +36,7 @@ pub enum Outcome {
 /// inner error of an [`io::Error`].
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "instance {instance} runs an earlier release, which would misread {addition}, so nothing was changed; finish the \
+    "instance {instance} runs an earlier release, which would misread {addition}, so that was not stored; finish the \
      upgrade first. If that instance has stopped, remove it with `weir gateway forget`"
 )]
 pub struct UpgradeUnfinished {

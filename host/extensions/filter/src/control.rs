@@ -50,7 +50,7 @@ pub struct Pause {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Recovery {
-    /// When it was stored, in milliseconds since the Unix epoch. It tells it from a later one.
+    /// When it was stored, in milliseconds since the Unix epoch. This also identifies it.
     pub since: u64,
     /// Whether the cursors have been moved. Until then, delivery waits.
     pub is_rewound: bool,
@@ -70,6 +70,8 @@ pub struct Stretch {
     pub end: Position,
     /// The messages that are not delivered again. All were acknowledged before the recovery began.
     pub skipped: Spans,
+    /// The broker's count of the subscription's expired messages before the rewind.
+    pub expired: u64,
 }
 
 impl Control {

@@ -42,7 +42,7 @@ function stateOf(row) {
 /** @param {Rewind} row */
 const notesOf = ({ missing, rewound, busy, doubt, doubtful, problem }) =>
   [
-    doubt && (doubtful ? `It may have had ${count(doubtful)} of them already: ${doubt}` : doubt),
+    doubt && (doubtful ? `${count(doubtful)} of them may be duplicates: ${doubt}` : doubt),
     problem,
     ...missing,
     busy &&

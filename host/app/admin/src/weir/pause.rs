@@ -178,7 +178,10 @@ async fn resume(
     let mut changed = change_controls(admin, edit).await?;
     if !changed.value {
         check(admin, &subscriber).await?;
-        changed.warnings.push("nobody had paused it; any other pause ends when its cause is gone".to_owned());
+        changed.warnings.push(
+            "it was not paused by an operator; a pause with another reason ends when its cause is gone"
+                .to_owned(),
+        );
     }
     Ok(changed.map(|_| StatusCode::NO_CONTENT))
 }

@@ -437,7 +437,7 @@ impl World {
             is_done && bits >> (index % 8) & 1 == 1
         });
         let spans = Spans::of_messages(skipped.values().map(|(position, index)| (*position, Some(*index))));
-        let stretch = Stretch { start: Position::MIN, end: Position::MAX, skipped: spans };
+        let stretch = Stretch { start: Position::MIN, end: Position::MAX, skipped: spans, expired: 0 };
         let partitions = [(self.topic.name().clone(), stretch)].into();
         let mut recovery = Recovery { since: 0, is_rewound: false, partitions, letters: Spans::default() };
         self.control.recovery = Some(Arc::new(recovery.clone()));

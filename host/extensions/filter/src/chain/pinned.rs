@@ -162,6 +162,11 @@ impl Pinned {
         native(self).find(|own| !is_shared(own)).map(ConfiguredExtension::class)
     }
 
+    /// Returns whether one of its extensions is a component.
+    pub fn has_component(&self) -> bool {
+        self.resolved.callable().any(ConfiguredExtension::is_component)
+    }
+
     /// Returns the failure policy.
     pub fn on_failure(&self) -> OnFailure {
         self.chain.on_failure()

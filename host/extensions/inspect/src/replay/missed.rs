@@ -6,9 +6,9 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Instant;
 
-use weir_filter::{Outcome, Pinned, Spans, Worker};
+use weir_filter::{OnFailure, Outcome, Pinned, Spans, Worker};
 use weir_pipeline::{EntryTask, EvaluationPurpose, FollowingChunks, Hooks, Indexes, Job, TaskAction};
-use weir_runtime::wall_clock_readings;
+use weir_runtime::varying_readings;
 use weir_types::position::next;
 use weir_types::{Field, MessagePosition, Position, StoredEntry};
 
@@ -74,6 +74,12 @@ impl Verdicts {
     fn of(&self, entry: usize, index: u32) -> Verdict {
         self.0.get(entry).and_then(|all| all.get(index as usize)).copied().unwrap_or(Verdict::None)
     }
+
+    /// Returns whether one of the two accepts a message that the other rejects.
+    fn contradicts(&self, other: &Self) -> bool {
+        let mut pairs = self.0.iter().zip(&other.0).flat_map(|(own, other)| own.iter().zip(other));
+        pairs.any(|(own, other)| own != other && *own != Verdict::None && *other != Verdict::None)
+    }
 }
 
 impl Hooks for Verdicts {
@@ -110,6 +116,11 @@ impl Judges {
             }
             if reads_consumer(chain) {
                 return Some("the former filters read the consumer or the redelivery count".to_owned());
+            }
+            if chain.has_component() && chain.on_failure() == OnFailure::Discard {
+                return Some(
+                    "the former filters may have missed deadlines, which discarded messages".to_owned(),
+                );
             }
             let class = chain.native_class_not_in(self.present.as_ref())?;
             Some(format!(
@@ -208,7 +219,7 @@ impl Replay {
         Ok(missed)
     }
 
-    /// Returns the verdicts of the former chains and of the present one. A former chain that reads the clock is given up.
+    /// Returns the verdicts of the former chains and of the present one. A former chain whose verdicts vary is given up.
     fn judge(
         &mut self,
         worker: &mut Worker,
@@ -218,16 +229,17 @@ impl Replay {
         let Some(judges) = judges else { return Ok((Vec::new(), None)) };
         let mut former = Vec::new();
         for chain in judges.former.clone().unwrap_or_default() {
-            let mut attempt = || {
-                let readings = wall_clock_readings();
-                let verdicts = self.verdicts(worker, &chain, entries)?;
-                Ok::<_, ToolError>((wall_clock_readings() == readings).then_some(verdicts))
-            };
-            // Some languages read the clock when an instance starts.
-            match attempt()?.map_or_else(attempt, |verdicts| Ok(Some(verdicts)))? {
-                Some(verdicts) => former.push(verdicts),
-                None => judges.former = Err("the former filters read the clock".to_owned()),
+            // Some languages read the clock or random numbers when an instance starts, so only a second pass counts.
+            let verdicts = self.verdicts(worker, &chain, entries)?;
+            let readings = varying_readings();
+            if chain.has_component()
+                && (self.verdicts(worker, &chain, entries)?.contradicts(&verdicts)
+                    || varying_readings() != readings)
+            {
+                judges.former =
+                    Err("the former filters read the clock or random numbers, or keep state".to_owned());
             }
+            former.push(verdicts);
         }
         let present = judges.present.as_ref().map(|chain| self.verdicts(worker, chain, entries));
         Ok((former, present.transpose()?))

@@ -35,12 +35,16 @@ fn round_down(time: Duration, resolution: u32) -> Duration {
 }
 
 thread_local! {
-    static WALL_CLOCK_READINGS: Cell<u64> = const { Cell::new(0) };
+    static VARYING_READINGS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Returns how often components have read the date and the time on this thread.
-pub fn wall_clock_readings() -> u64 {
-    WALL_CLOCK_READINGS.get()
+pub(super) fn count_varying_reading() {
+    VARYING_READINGS.update(|readings| readings + 1);
+}
+
+/// Returns how often components have read the date or random numbers on this thread.
+pub fn varying_readings() -> u64 {
+    VARYING_READINGS.get()
 }
 
 /// Defines `wasi:clocks/wall-clock`.
@@ -53,7 +57,7 @@ pub(super) fn define_wall(
         Ok((DateTime { seconds: 0, nanoseconds: resolution },))
     })?;
     instance.func_wrap("now", move |_: Context<'_>, (): ()| {
-        WALL_CLOCK_READINGS.update(|readings| readings + 1);
+        count_varying_reading();
         let now = round_down(UNIX_EPOCH.elapsed().unwrap_or_default(), resolution);
         Ok((DateTime { seconds: now.as_secs(), nanoseconds: now.subsec_nanos() },))
     })

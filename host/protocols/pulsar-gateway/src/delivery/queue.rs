@@ -353,7 +353,14 @@ impl Queue {
     /// Applies the result of the last [`work`](Self::work).
     pub(crate) fn evaluated(&mut self, mut evaluated: Evaluated, now: Instant) {
         self.runs.end(evaluated.was_run);
-        self.pause = evaluated.pause;
+        let ended =
+            std::mem::replace(&mut self.pause, evaluated.pause.take()).filter(|_| self.pause.is_none());
+        // The reconnect that follows would repeat what is delivered first, and could split a chunked message, which some
+        // clients then never complete. A failing filter's entries stay, or they would cause the same pause again.
+        if self.has_discarded && ended.is_some_and(|pause| !pause.is_failing) {
+            self.discard_all();
+            evaluated.results.clear();
+        }
         if let Some(pause) = &self.pause {
             self.resume_at = now + pause.delay;
         }

@@ -11,7 +11,7 @@ use weir_types::{MessagePosition, NamespaceName, Position, SeekTo, TopicName};
 
 use super::cursor::InternalStats;
 use crate::Gateway;
-use crate::cluster::rest::encode;
+use crate::cluster::rest::{Rest, encode};
 
 impl Gateway {
     /// Returns the names of the tenants.
@@ -48,6 +48,39 @@ impl Gateway {
     /// Returns Pulsar's statistics of a non-partitioned topic or a partition.
     pub async fn stats(&self, topic: &TopicName) -> Result<Value, ToolError> {
         self.topic_resource(topic, "stats").await
+    }
+
+    /// Returns how many messages of a subscription have expired since the broker loaded the partition.
+    pub async fn expired(&self, partition: &TopicName, subscription: &str) -> Result<u64, ToolError> {
+        let stats = self.stats(partition).await?;
+        Ok(stats["subscriptions"][subscription]["totalMsgExpired"].as_u64().unwrap_or(0))
+    }
+
+    /// Returns why a backlog quota may skip the messages that a rewind returns to a backlog, if it may.
+    pub async fn eviction_risk(&self, partition: &TopicName) -> Result<Option<String>, ToolError> {
+        let quotas = match self.rest.query(&partition.base(), &["backlogQuotaMap"], "applied=true").await {
+            // The cluster may have no topic policies.
+            Err(error) if !Rest::is_outage(&error) => {
+                let path = format!("namespaces/{}/backlogQuotaMap", partition.namespace());
+                self.rest.get_path(&path, None).await
+            }
+            answer => answer,
+        };
+        let quotas: Value = match quotas {
+            Ok(quotas) => quotas.unwrap_or_default(),
+            Err(error) => return Ok(Some(format!("cannot read the backlog quota of {partition}: {}", error.message))),
+        };
+        let limit = |kind: &str, name: &str| {
+            let quota = Some(&quotas[kind]).filter(|it| it["policy"] == "consumer_backlog_eviction")?;
+            quota[name].as_u64().filter(|limit| *limit > 0)
+        };
+        let may_evict = match limit("destination_storage", "limitSize") {
+            _ if limit("message_age", "limitTime").is_some() => true,
+            Some(bytes) => self.stats(partition).await?["storageSize"].as_u64() >= Some(bytes),
+            None => false,
+        };
+        Ok(may_evict
+            .then(|| format!("the backlog quota of {partition} may evict the messages before they arrive")))
     }
 
     /// Returns the ledgers of a non-partitioned topic or a partition, and the backlogs of those subscriptions that exist.

@@ -11,12 +11,14 @@ use weir_pulsar_gateway::Origin;
 use weir_types::{Domain, TopicName};
 
 use super::search::{self, Quarantined, SEARCH_TIMEOUT, Wanted};
-use super::start::start;
+use super::start::{SETTLE_INTERVAL, SETTLE_TIMEOUT, start};
+use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::weir::subscription_tools::find;
 
 const COPIES: &str = "publish the copies to another topic with --to TOPIC (to=TOPIC)";
+const IN_USE: &str = "a consumer holds the rest of their batch; release them when it has acknowledged that";
 
 /// Starts a recovery of one quarantined message of a topic or partition, or of all. Their dead letters stay until it ends.
 pub(crate) async fn release(
@@ -69,6 +71,20 @@ async fn run(
         BTreeSet::from_iter(all.map(|it| (it.partition.clone(), it.origin))).len() as u64
     };
     let (wanted, deadline) = (count(&mut selected.iter()), Instant::now() + SEARCH_TIMEOUT);
+    if let Some(gateway) = admin.backend().gateway() {
+        for partition in BTreeSet::from_iter(selected.iter().map(|it| &it.partition)) {
+            if let Some(risk) = gateway.eviction_risk(partition).await? {
+                return Err(ApiError::conflict(format!("{risk}; raise the quota, or {COPIES}")));
+            }
+        }
+    }
+    if has_consumers {
+        remove_those_in_use(admin, &name, &mut selected).await?;
+    }
+    if selected.is_empty() {
+        return Err(ApiError::conflict(format!("released no message: {IN_USE}")));
+    }
+    let searched = count(&mut selected.iter());
     let found = search::search(&access, topic.base(), name, Wanted::Release(selected), deadline).await?;
     let stored = found.quarantined.clone();
     let started =
@@ -79,13 +95,29 @@ async fn run(
     let cause = match started.risk {
         _ if messages == wanted => return Ok(QuarantineChanged { messages, warnings: Vec::new() }),
         Some(risk) => risk,
-        None if count(&mut stored.iter()) < wanted => format!("the topic no longer stores them; {COPIES}"),
-        None => "a consumer holds the rest of their batch, so they may not arrive; release them again when it has \
-                 acknowledged that"
-            .to_owned(),
+        None if count(&mut stored.iter()) < searched => format!("the topic no longer stores them; {COPIES}"),
+        None => IN_USE.to_owned(),
     };
     Err(ApiError::conflict(format!(
-        "released {messages} messages, but {} stay in quarantine: {cause}",
-        wanted - messages
+        "released {messages} of {wanted} messages; the rest stay in quarantine: {cause}"
     )))
+}
+
+/// Removes the messages whose batch stays unacknowledged. A consumer that holds the rest of it would acknowledge all of it.
+async fn remove_those_in_use(admin: &Admin, name: &String, selected: &mut Vec<Quarantined>) -> ApiResult<()> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    for partition in BTreeSet::from_iter(selected.iter().map(|it| it.partition.clone())) {
+        loop {
+            let now = search::positions(admin, &partition, name).await?;
+            let is_free = |it: &Quarantined| {
+                it.partition != partition || now.acknowledged[name].has_whole(it.origin.0) == Some(true)
+            };
+            if selected.iter().all(is_free) || Instant::now() >= deadline {
+                selected.retain(is_free);
+                break;
+            }
+            tokio::time::sleep(SETTLE_INTERVAL).await;
+        }
+    }
+    Ok(())
 }

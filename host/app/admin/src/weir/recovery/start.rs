@@ -31,13 +31,13 @@ use crate::weir::subscription_tools::{CONCURRENT_PARTITIONS, find};
 
 /// Time for which held consumers may go on acknowledging, and the interval at which that is checked. Clients group their
 /// acknowledgements for 100 ms.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
-const SETTLE_INTERVAL: Duration = Duration::from_millis(300);
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const SETTLE_INTERVAL: Duration = Duration::from_millis(300);
 
 /// A subscription whose cursors have moved, or did not have to.
 #[derive(Default)]
 pub(super) struct Started {
-    /// What may undo that.
+    /// Why the messages may not arrive nevertheless.
     pub(super) risk: Option<String>,
     /// Why it is a full rewind instead.
     pub(super) full_because: Option<String>,
@@ -57,9 +57,10 @@ impl Found {
             }
             let start =
                 now.next_from(missed.start().unwrap_or(Position::MAX).min(now.backlogs[&self.subscription]));
+            let expired = earlier.as_ref().map_or(0, |it| it.expired);
             let end = acknowledged.end().max(missed.end()).max(earlier.map(|it| it.end)).unwrap_or(start);
             let skipped = acknowledged.intersection(&Spans::of_entries(start, end)).without(missed);
-            partitions.insert(partition.clone(), Stretch { start, end, skipped });
+            partitions.insert(partition.clone(), Stretch { start, end, skipped, expired });
         }
         let letters = earlier.map(|it| it.letters.clone()).unwrap_or_default();
         Recovery { since, is_rewound: false, partitions, letters }
@@ -118,7 +119,16 @@ impl Found {
             if admin.bindings.recovery(partition, name).is_none_or(|it| it.since != since) {
                 return Err(ApiError::conflict("a seek or another rewind has ended the recovery"));
             }
-            let start = recovery.partitions[partition].start;
+            let stretch = recovery.partitions.get_mut(partition).expect("it has each partition with misses");
+            if let Some(gateway) = admin.backend().gateway() {
+                if earlier.is_none_or(|it| !it.partitions.contains_key(partition)) {
+                    stretch.expired = gateway.expired(partition, name).await?;
+                }
+                if let Some(risk) = gateway.eviction_risk(partition).await? {
+                    (started.risk, may_arrive) = (Some(risk), false);
+                }
+            }
+            let start = stretch.start;
             move_back(admin, partition, name, start).await?;
             // Retention may have deleted them meanwhile.
             let first = self.missed[partition].start().unwrap_or(start);
@@ -128,12 +138,12 @@ impl Found {
             }
         }
         // A consumer that holds the rest of a batch would acknowledge all of it.
-        let is_held =
+        let is_in_use =
             |now: &Positions, entry| has_consumers && now.acknowledged[name].has_whole(entry) != Some(true);
         let arriving = self
             .quarantined
             .iter()
-            .filter(|it| may_arrive && !is_held(&self.positions[&it.partition], it.origin.0));
+            .filter(|it| may_arrive && !is_in_use(&self.positions[&it.partition], it.origin.0));
         started.letters = Spans::of_messages(arriving.filter_map(|it| Some((it.letter?, None))));
         recovery.letters = recovery.letters.union(&started.letters);
         Ok((recovery, started))
@@ -221,14 +231,25 @@ pub(super) async fn start(access: &Access, all: Vec<Found>, may_repeat_all: bool
         let controls = recoveries
             .iter()
             .map(|(key, recovery)| released(state.control(key.clone()), since, recovery.as_ref()));
-        Ok((controls.collect(), (), ()))
+        let is_taken = |(key, recovery): &(_, Option<Recovery>)| {
+            let stored = state.control(Clone::clone(key)).recovery;
+            recovery.is_some() && stored.is_none_or(|it| it.since != since)
+        };
+        Ok((controls.collect(), Vec::from_iter(recoveries.iter().map(is_taken)), ()))
     };
-    if all.iter().any(|it| !it.missed.is_empty())
-        && let Err(error) = change_controls(admin, release).await
-    {
-        for started in results.iter_mut().flatten() {
-            started.letters = Spans::default();
-            started.risk = Some(format!("delivery waits until the recovery can be stored: {}", error.reason));
+    if all.iter().any(|it| !it.missed.is_empty()) {
+        let stored = change_controls(admin, release).await;
+        for (index, started) in results.iter_mut().enumerate() {
+            let risk = match &stored {
+                Ok(taken) if taken.value[index] => {
+                    "a seek or another instance has taken over the recovery".to_owned()
+                }
+                Ok(_) => continue,
+                Err(error) => format!("delivery waits until the recovery can be stored: {}", error.reason),
+            };
+            if let Ok(started) = started {
+                (started.letters, started.risk) = (Spans::default(), Some(risk));
+            }
         }
     }
     results

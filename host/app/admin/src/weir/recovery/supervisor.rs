@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use tracing::info;
+use tracing::{info, warn};
 use weir_filter::control::{Control, Recovery, Subscriber, subscriber};
 use weir_filter::{Bindings, RecoveryEnder, Spans, Target};
 use weir_inspect::ToolError;
@@ -105,6 +105,21 @@ async fn remove(admin: &Admin, finished: Vec<(Subscriber, Arc<Recovery>)>) -> Ap
     Ok(())
 }
 
+/// Makes this instance the starter of the recovery from `since`, unless that has gone on, and returns its new time.
+///
+/// This precedes any move of a cursor, so that an instance with outdated state moves none.
+async fn take_over(admin: &Admin, key: Subscriber, since: u64) -> ApiResult<Option<u64>> {
+    let now = timestamp(SystemTime::now());
+    let edit = move |state: &Bindings| {
+        let mut control = state.control(key.clone());
+        let stored = control.recovery.as_mut().filter(|it| it.since == since && !it.is_rewound);
+        let taken_at = stored.map(|it| Arc::make_mut(it).since = now).map(|()| now);
+        Ok((vec![control], taken_at, ()))
+    };
+    admin.refresh().await?;
+    Ok(change_controls(admin, edit).await?.value)
+}
+
 /// Returns the entries that the cursors have passed and have to pass, or `None` if the recovery is over.
 async fn check(
     admin: &Admin,
@@ -113,6 +128,8 @@ async fn check(
     recovery: &Recovery,
 ) -> ApiResult<Option<(u64, u64)>> {
     let is_abandoned = !recovery.is_rewound && timestamp(SystemTime::now() - START_TIMEOUT) > recovery.since;
+    let taken_at =
+        if is_abandoned { take_over(admin, subscriber(topic, name), recovery.since).await? } else { None };
     let (mut left, mut total, mut has_skipped) = (0, 0, false);
     for (partition, stretch) in &recovery.partitions {
         let now = match positions(admin, partition, name).await {
@@ -122,15 +139,15 @@ async fn check(
             }
             now => now?,
         };
-        if is_abandoned {
+        if taken_at.is_some() {
             move_back(admin, partition, name, stretch.start).await?;
         }
         let cursor = if recovery.is_rewound { now.backlogs[name] } else { stretch.start };
         left += now.count(cursor, stretch.end);
         total += now.count(stretch.start.min(cursor), stretch.end);
     }
-    if is_abandoned {
-        let (key, since) = (subscriber(topic, name), recovery.since);
+    if let Some(since) = taken_at {
+        let key = subscriber(topic, name);
         let release =
             move |state: &Bindings| Ok((vec![released(state.control(key.clone()), since, None)], (), ()));
         change_controls(admin, release).await?;
@@ -140,10 +157,13 @@ async fn check(
     }
     if let Some(gateway) = admin.backend().gateway().filter(|_| !has_skipped && !recovery.letters.is_empty())
     {
-        for partition in recovery.partitions.keys() {
-            // A message TTL also moves the cursor.
-            has_skipped |=
-                gateway.stats(partition).await?["subscriptions"][name]["totalMsgExpired"].as_u64() > Some(0);
+        for (partition, stretch) in &recovery.partitions {
+            // A message TTL and a backlog quota also move the cursor.
+            has_skipped |= gateway.expired(partition, name).await? != stretch.expired
+                || gateway.eviction_risk(partition).await?.is_some();
+        }
+        if has_skipped {
+            warn!(%topic, subscription = name, "released messages stay in quarantine, because the broker may have skipped them");
         }
         // A seek is stored before it moves the cursor, and a later recovery may have released the same messages.
         admin.refresh().await?;

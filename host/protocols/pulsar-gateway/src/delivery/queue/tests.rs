@@ -110,7 +110,8 @@ impl Pipeline {
         let topic = &self.context.topic;
         let recovery = (!skipped.is_empty()).then(|| {
             let partitions =
-                [(topic.clone(), Stretch { start: Position::MIN, end: Position::MAX, skipped })].into();
+                [(topic.clone(), Stretch { start: Position::MIN, end: Position::MAX, skipped, expired: 0 })]
+                    .into();
             Arc::new(Recovery {
                 since: 0,
                 is_rewound: true,
@@ -279,7 +280,7 @@ fn paused_consumer_discards_what_exceeds_its_memory_and_then_reconnects() {
 
     evaluate(&mut queue, now);
     let (entries, output) = (delivered(&mut queue), queue.output(now));
-    assert_eq!((entries.len(), output.rejected.len(), output.permits), (5, 0, 0));
+    assert_eq!((entries.len(), output.rejected.len(), output.permits), (0, 0, 0));
     assert!(queue.must_reconnect());
 }
 
