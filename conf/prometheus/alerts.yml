@@ -135,7 +135,7 @@ groups:
             The backlog is retained. `weir subscription list TOPIC` gives the reason and names any waiting message, on any
             instance. Register the missing class, roll back the failing one, or empty a full quarantine. If a reader
             waits at a message, fix the filter or change the binding, seek past the message, or bind with
-            `--on-failure discard` or `deliver`. docs/troubleshooting.md lists all reasons.
+            `--on-failure discard` or `deliver`. docs/troubleshooting.md explains the reasons.
       - alert: WeirRocketmqPullsBlocked
         expr: weir_rocketmq_unfiltered_pulls > 0
         for: 5m

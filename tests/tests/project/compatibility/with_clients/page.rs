@@ -17,7 +17,7 @@ const INTRODUCTION: &str = "\
 The tables show which features work with each unmodified Pulsar client, [through the gateway](#gateway) and on the
 [embedded broker](#embedded-broker). `make test-all` runs them over real connections and fails if this page differs.
 `make compatibility` regenerates the page. See also [Embedded broker](embedded-broker.md) and
-[Guarantees and limitations](guarantees.md).
+[Guarantees](guarantees.md).
 
 - *rejected*: the client reports an error.
 - *no*: the request is accepted but has no effect.
@@ -28,8 +28,9 @@ The tables show which features work with each unmodified Pulsar client, [through
 
 A running client gives up permanently at most error codes. weir answers with `ServiceNotReady`, which every client retries, if the cause
 can pass by itself: an outage of the cluster, the state, the disk or a [consumer's filter](consumer-filters.md#if-the-filter-cannot-be-used),
-a broker that `gateway.pulsar-allowed-brokers` lacks, or a limit on connections, producers or consumers. A new client may then show only a
-timeout, so look for the cause in weir's log or status. A mistake, such as a misspelt class, gets a final error at once.
+a broker that `gateway.pulsar-allowed-brokers` lacks, or a limit on connections, producers or consumers. A new client behaves differently.
+At a limit, Java and Python wait until they time out, Go fails at once, and Rust keeps retrying. Look for the cause in weir's log or
+status. A mistake, such as a misspelt class, gets a final error at once.
 
 - If a client reconnects while its old connection still looks open, that connection is pinged, and closed after five seconds of silence.
   The client then gets back its Exclusive subscription, hash ranges or producer name. A holder that answers keeps them.
