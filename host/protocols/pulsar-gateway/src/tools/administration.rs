@@ -68,7 +68,9 @@ impl Gateway {
         };
         let quotas: Value = match quotas {
             Ok(quotas) => quotas.unwrap_or_default(),
-            Err(error) => return Ok(Some(format!("cannot read the backlog quota of {partition}: {}", error.text))),
+            Err(error) => {
+                return Ok(Some(format!("cannot read the backlog quota of {partition}: {}", error.text)));
+            }
         };
         let limit = |kind: &str, name: &str| {
             let quota = Some(&quotas[kind]).filter(|it| it["policy"] == "consumer_backlog_eviction")?;
