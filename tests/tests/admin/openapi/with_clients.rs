@@ -205,6 +205,7 @@ fn responses_of_the_embedded_broker_match() {
             "POST /extensions/{class}/promote?force=true",
             "DELETE /extensions/{class}/config",
             r#"POST /bindings {"topic":"t","filters":["a.Put"]}"#,
+            r#"POST /bindings/check {"topic":"t","filters":[{"class":"weir.Cel","config":{"expression":"payload.a>1"}}]}"#,
             "GET /bindings/history?topic=t",
             "POST /bindings/rollback?topic=t",
             r#"POST /manifest/diff {"bindings":[{"topic":"t","filters":["a.Put"]}]}"#,
@@ -231,7 +232,13 @@ fn responses_of_the_embedded_broker_match() {
     api.get_all("/admin/");
     api.run(
         "/weir/v1",
-        &["POST /subscriptions/assign", "POST /subscriptions/rewind", "DELETE /subscriptions"],
+        &[
+            "POST /subscriptions/assign",
+            "POST /subscriptions/pause",
+            "POST /subscriptions/resume",
+            "POST /subscriptions/rewind",
+            "DELETE /subscriptions",
+        ],
     );
     api.run(SCHEMAS, &["DELETE /schema"]);
     api.seen.append(&mut sign_in());

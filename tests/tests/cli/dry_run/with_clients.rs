@@ -39,11 +39,11 @@ pub(crate) fn check(site: &Site) {
     site.refuses(&format!("filter bind --topic {topic}x {cel} --dry-run"), "does not exist");
     assert_eq!(site.json("filter list"), json!([]));
 
-    let warning = "\"regoin\", but none of the recent messages (12) has it\n\
-                   weir: warning: the binding rejects all of the recent messages (12)\n";
+    let warning = "weir: warning: the binding rejects all of the recent messages (12)\n\
+                   weir: advice: a filter reads the property \"regoin\", but none of the recent messages (12) has it\n";
     // On a busy machine, the command may stop waiting for the check.
     wait::until(warning, || match warnings(site, &format!("{bind} {}", sql("regoin='eu'"))) {
-        text if text.ends_with(warning) => Ok(()),
+        text if text.contains(warning) => Ok(()),
         text => Err(text),
     });
     assert!(!warnings(site, &format!("{bind} {} {cel}", sql("region='eu'"))).contains("warning"));
@@ -51,12 +51,12 @@ pub(crate) fn check(site: &Site) {
     client.expect("s", &[r#"{"priority":9}"#]);
 }
 
-/// Returns the standard error of a command that succeeds, up to its advice on retention.
+/// Returns the standard error of a command that succeeds.
 #[track_caller]
 fn warnings(site: &Site, line: &str) -> String {
     let output = site.weir.command(&line.split(' ').collect::<Vec<_>>());
     assert!(output.status.success(), "{line}: {output:?}");
-    String::from_utf8(output.stderr).unwrap().split("weir: advice:").next().unwrap().to_owned()
+    String::from_utf8(output.stderr).unwrap()
 }
 
 mod full {

@@ -33,16 +33,16 @@ fn stopped(weir: &Weir) -> Vec<Value> {
 }
 
 #[test]
-fn looking_up_a_masked_value_gets_a_warning() {
+fn looking_up_a_masked_value_is_refused() {
     let (weir, mut python) = start();
     python.publish("t", "", &orders("u", 4));
     let filter = format!("filter bind --topic t -s s --cel {OPT_OUT}");
     let redaction = format!("filter bind --topic t --required pii {MASK}");
-    let warning = "weir.Cel reads email in the payload, which the required binding pii hashes or masks";
+    let reason = "weir.Cel reads email in the payload, which the required binding pii changes";
     let preview = run(&weir, &format!("{filter} --dry-run")).unwrap();
     assert!(preview.contains("lookups in the table out: 2 hits, 2 misses"), "{preview}");
     run(&weir, &format!("{redaction} --strict")).unwrap();
-    assert_refused(run(&weir, &format!("{filter} --strict")), warning);
+    assert_refused(run(&weir, &filter), reason);
     assert!(
         run(&weir, &format!("try --topic t --cel {OPT_OUT}"))
             .unwrap()

@@ -222,4 +222,12 @@ fn integer_key_of_a_protobuf_map_is_named_by_its_digits() {
     let payload = field(1, Err(&[field(1, Ok(1)), text(2, "x")].concat()));
     assert_eq!(declared(r#"m["1"]"#, "text", &payload, Some(&format)), Ok(Some(r#""x""#.to_owned())));
     assert_eq!(declared("m.2", "text", &payload, Some(&format)), Ok(None));
+    // CEL's keys keep their types.
+    for (expression, holds) in [("payload.m[1] == 'x'", true), ("'1' in payload.m", false)] {
+        assert_eq!(
+            run(&mut compile(expression).unwrap(), &payload, Some(&format)),
+            Ok(holds),
+            "{expression}"
+        );
+    }
 }

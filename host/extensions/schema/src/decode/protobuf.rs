@@ -239,6 +239,9 @@ impl<'a> Input<'a, '_> {
         let [key_field, value_field] = &entry.fields[..] else {
             return Err("a map's type is malformed".into());
         };
+        // A selection has only names, so it cannot narrow a map with other keys.
+        let selection =
+            if matches!(key_field.default, Value::Text(_)) { selection } else { &Selection::Whole };
         let wanted = if let Selection::Fields(wanted) = selection { wanted.len() } else { 0 };
         self.budget.charge(wanted)?;
         let (mut entries, mut values) = (Vec::new(), vec![None; wanted]);

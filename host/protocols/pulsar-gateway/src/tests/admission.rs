@@ -41,7 +41,7 @@ async fn invalid_filter_creates_no_subscription() {
 
 #[tokio::test]
 async fn misleading_expression_is_refused_unless_the_subscription_stores_it() {
-    const MISLEADING: &str = "cel: topic != 'refunds'";
+    const MISLEADING: &str = "cel: int(timestamp(5)) > 0";
     let script = Script::with(|_| {}).await;
     for stored in [json!({}), json!({ "weir.filter": MISLEADING })] {
         let mut connection = script.connect().await;
@@ -49,7 +49,7 @@ async fn misleading_expression_is_refused_unless_the_subscription_stores_it() {
         connection.permit_lookup().await;
         script.answer_admin(200, &stored.to_string()).await;
         if stored == json!({}) {
-            assert!(receive!(connection.client, Error).message.contains("topic.matches"));
+            assert!(receive!(connection.client, Error).message.contains("getSeconds"));
         } else {
             connection.accept().await;
         }

@@ -67,7 +67,7 @@ fn commands_show_export_and_undo_a_required_binding() {
         "filter bind --strict --required typo --topic {topic} weir.Redact --config {}",
         replace("emial", "x")["config"]
     );
-    assert!(run(&misspelled, 1).contains("changes none"));
+    assert!(run(&misspelled, 1).contains("no recent message has emial"));
     assert!(run("filter list", 0).contains("(required: pii, except billing)"));
 
     run(&format!("export {git}"), 0);

@@ -120,8 +120,8 @@ impl<'a> Walk<'a> {
         );
         // This class quotes the messages that it fails on, and so does the expression.
         let filters = json!([{ "class": "weir.Cel", "config": { "expression": "int(payload.email) > 0" } }]);
-        let binding =
-            json!({ "topic": value("topic"), "subscription": value("subscription"), "filters": filters });
+        let sees = if role == SUPERUSER { "original" } else { "output" };
+        let binding = json!({ "topic": value("topic"), "subscription": value("subscription"), "filters": filters, "sees": sees });
         let body = match route.path.rsplit('/').next().unwrap() {
             _ if route.method == "GET" || route.method == "DELETE" => Vec::new(),
             "replay" => artifacts::read("mask", Form::Component),

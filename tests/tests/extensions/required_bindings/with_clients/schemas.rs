@@ -60,7 +60,7 @@ fn json_is_checked_by_the_names_of_its_messages(shop: &Shop) {
         shop.bind("cards", &["--strict", "--topic", &topic], &removing(paths, false), code)
     };
     assert!(bind(&["pan", "SSN"], 1).contains("spells it"));
-    assert!(bind(&["cardNumber", "ssn"], 1).contains("cardNumber matches none of the recent messages"));
+    assert!(bind(&["cardNumber", "ssn"], 1).contains("pan has a value that the binding hides"));
     assert!(bind(&["pna", "ssn"], 1).contains("no recent message has it"));
     shop.bind("cards", &["--topic", &topic], &removing(&["pan", "ssn"], false), 0);
     analyst.subscribe(&topic, "retains", "");
