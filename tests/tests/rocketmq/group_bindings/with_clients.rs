@@ -1,5 +1,7 @@
 //! Bindings that cover every consumer of a RocketMQ group: by class, tags or SQL92, with pull, POP or gRPC.
 
+use std::time::Duration;
+
 use weir_tests::java::{check_bodies, consume, lines, produce, receive_all, settle};
 use weir_tests::weir::{Home, Weir};
 
@@ -56,8 +58,7 @@ pub(crate) fn check_pause(weir: &Weir, topic: &str) {
     let witness = consume(weir, "5.4.0", &[topic, "running", "TAG", "TagA"]);
     produce(weir, "5.4.0", topic, "one", &lines(2..6));
     check_bodies(&receive_all(&witness, 3), (0..6).step_by(2));
-    let mut consumer = consumer;
-    assert_eq!(settle(&mut consumer), [""; 0]);
+    assert_eq!(consumer.line_within(Duration::from_secs(1)), None);
     run(weir, &format!("subscription resume --group {topic}@paused")).unwrap();
     check_bodies(&receive_all(&consumer, 2), (2..6).step_by(2));
 }

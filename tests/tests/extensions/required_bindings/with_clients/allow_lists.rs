@@ -50,7 +50,7 @@ pub(crate) fn check(mode: Mode) {
     let of_hidden = format!("/weir/v1/bindings?topic={topic}&subscription=hidden");
     assert_eq!(shop.call(TENANT_ADMIN, "DELETE", &of_hidden, &Value::Null).status, 403);
     shop.run(&["filter", "unbind", "--topic", &topic, "-s", "skus"], 0);
-    analyst.subscribe(&topic, "large", "\tfilter=cel:has(payload.amount) && payload.amount > 100");
+    analyst.subscribe(&topic, "large", "\t.weir.filter=cel:has(payload.amount) && payload.amount > 100");
     wait::until("the pause", || {
         let listed = command(&shop.weir, &["subscription", "list", &topic], 0);
         if listed.contains("large is paused") && listed.contains("amount") { Ok(()) } else { Err(listed) }
