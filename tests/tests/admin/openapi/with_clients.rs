@@ -234,8 +234,8 @@ fn responses_of_the_embedded_broker_match() {
         "/weir/v1",
         &[
             "POST /subscriptions/assign",
-            "POST /subscriptions/pause",
-            "POST /subscriptions/resume",
+            "POST /subscriptions/pause?topic=t&subscription=s",
+            "POST /subscriptions/resume?topic=t&subscription=s",
             "POST /subscriptions/rewind",
             "DELETE /subscriptions",
         ],
