@@ -100,6 +100,27 @@ static weir_verdict check_broker_field(weir_message *m, weir_text name) {
     return strcmp(label, "table") == 0 ? check_table(m, name) : weir_reject();
 }
 
+static weir_verdict check_path(weir_message *m, weir_text name) {
+    if (weir_equals(name, "path-text")) {
+        return check_text(m, weir_payload_text(m, "a.text"));
+    }
+    if (weir_equals(name, "path-number")) {
+        return check_integer(m, weir_payload_number(m, "a[\"the number\"]"));
+    }
+    if (weir_equals(name, "path-float")) {
+        weir_float number = weir_payload_float(m, "float");
+        return check_integer(m, (weir_integer){number.present, (int64_t)(number.value * 4)});
+    }
+    if (weir_equals(name, "path-bool")) {
+        weir_bool flag = weir_payload_bool(m, "flag");
+        return check_integer(m, (weir_integer){flag.present, flag.value});
+    }
+    if (weir_equals(name, "path-value")) {
+        return check_text(m, weir_payload_value(m, "value"));
+    }
+    return check_broker_field(m, name);
+}
+
 static weir_verdict check_value(weir_message *m, weir_text name) {
     if (weir_equals(name, "label")) {
         return check_text(m, (weir_text){label, strlen(label)});
@@ -158,23 +179,6 @@ static weir_verdict check_value(weir_message *m, weir_text name) {
     if (weir_equals(name, "redelivery-count")) {
         return check_integer(m, weir_redelivery_count(m));
     }
-    if (weir_equals(name, "path-text")) {
-        return check_text(m, weir_payload_text(m, "a.text"));
-    }
-    if (weir_equals(name, "path-number")) {
-        return check_integer(m, weir_payload_number(m, "a[\"the number\"]"));
-    }
-    if (weir_equals(name, "path-float")) {
-        weir_float number = weir_payload_float(m, "float");
-        return check_integer(m, (weir_integer){number.present, (int64_t)(number.value * 4)});
-    }
-    if (weir_equals(name, "path-bool")) {
-        weir_bool flag = weir_payload_bool(m, "flag");
-        return check_integer(m, (weir_integer){flag.present, flag.value});
-    }
-    if (weir_equals(name, "path-value")) {
-        return check_text(m, weir_payload_value(m, "value"));
-    }
     if (weir_equals(name, "decoded-payload")) {
         return check_json(m, weir_decoded_payload(m));
     }
@@ -190,7 +194,7 @@ static weir_verdict check_value(weir_message *m, weir_text name) {
     if (weir_equals(name, "consumer-properties")) {
         return check_pairs(m, weir_consumer_properties(m));
     }
-    return check_broker_field(m, name);
+    return check_path(m, name);
 }
 
 static weir_verdict add_to_cache(weir_message *m, size_t size) {

@@ -459,7 +459,8 @@ fn misplaced_key_of_a_class_gets_its_remedy() {
 
 #[test]
 fn misleading_expressions_are_rejected() {
-    for (expression, remedy) in [("int(timestamp(5)) > 0", "getSeconds()"), ("topic != 'a'", "topic.matches")]
+    for (expression, remedy) in
+        [("int(timestamp(5)) > 0", "getSeconds()"), ("payload.at < '2024-05-01T00:00:00Z'", "timestamp(")]
     {
         let config = format!("config = {{ expression = {expression:?} }}");
         let binding = format!("[[bindings]]\ntopic = 't'\nfilters = [{{ class = 'weir.Cel', {config} }}]");
