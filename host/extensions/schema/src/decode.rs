@@ -31,6 +31,7 @@ mod value;
 
 use weir_text::Reason;
 
+pub use avro::from_json::avro_from_json;
 pub use avro::layout::has_moved_fields;
 pub use budget::{BYTES_PER_STEP, Budget, MAX_STEPS};
 pub use format::{

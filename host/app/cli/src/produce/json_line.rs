@@ -20,8 +20,9 @@ impl<'de> Deserialize<'de> for Content {
 }
 
 impl Content {
-    pub(crate) fn is_object(&self) -> bool {
-        self.0.as_ref().is_some_and(|raw| raw.get().starts_with('{'))
+    /// Returns the JSON, unless it is a string.
+    pub(crate) fn as_json(&self) -> Option<&str> {
+        self.0.as_deref().map(RawValue::get).filter(|json| !json.starts_with('"'))
     }
 
     /// Returns the bytes of the key `name`, or those of `NAME-base64`.

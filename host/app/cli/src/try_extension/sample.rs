@@ -15,7 +15,7 @@ use weir_client::Admin;
 use weir_client::admin::MessageQuery;
 use weir_host::unstable::{Delivery, MessageFields, RocketmqFields};
 use weir_model::ErrorCode;
-use weir_schema::decode::{Format, FormatSpec, PayloadSettings};
+use weir_schema::decode::{Format, FormatSpec, PayloadSettings, avro_from_json};
 use weir_schema::{Schema, SchemaKind};
 use weir_types::{Field, Messages, Rewrite, TopicName};
 
@@ -176,8 +176,8 @@ fn parse_line(
             bail!("a schema needs a schema-type, such as \"AVRO\" or \"JSON\"")
         }
         None | Some(SchemaKind::None) => None,
-        Some(kind @ (SchemaKind::Avro | SchemaKind::Protobuf | SchemaKind::ProtobufNative))
-            if line.payload.is_object() =>
+        Some(kind @ (SchemaKind::Protobuf | SchemaKind::ProtobufNative))
+            if line.payload.as_json().is_some() =>
         {
             bail!("a payload of the schema type {kind} is binary; give it as payload-base64")
         }
@@ -187,6 +187,10 @@ fn parse_line(
             properties: line.schema_properties,
         }),
     };
+    let avro = writer.as_ref().filter(|writer| writer.kind == SchemaKind::Avro).zip(line.payload.as_json());
+    let encoded = avro.map(|(writer, json)| avro_from_json(writer, json));
+    let payload = line.payload.or_base64(line.payload_base64, "payload")?;
+    let payload = encoded.transpose().map_err(anyhow::Error::msg)?.map(Bytes::from).or(payload);
     let latest =
         writer.clone().map(|writer| Schema { data: latest.map_or(writer.data, Vec::from), ..writer });
     let spec = FormatSpec {
@@ -195,7 +199,6 @@ fn parse_line(
         latest: latest.map(Arc::new),
         settings: settings.cloned(),
     };
-    let payload = line.payload.or_base64(line.payload_base64, "payload")?;
     ensure!(payload.is_none() || !line.tombstone, "a tombstone has no payload");
     ensure!(line.key.is_none() || line.key_base64.is_none(), "key and key-base64 are mutually exclusive");
     let expect = line.expect.map(Expected::parse).transpose()?;
@@ -382,6 +385,12 @@ mod tests {
     }
 
     #[test]
+    fn avro_payload_is_encoded_from_json() {
+        let line = r#"{"payload": 9, "schema-type": "AVRO", "schema-definition": {"type": "int"}}"#;
+        assert_eq!(sample(line).unwrap().message.payload, &b"\x12"[..]);
+    }
+
+    #[test]
     fn invalid_line_names_its_number_and_cause() {
         for (text, reason) in [
             (r#"{"paylod": 1}"#, "unknown field `paylod`"),
@@ -391,7 +400,12 @@ mod tests {
             (r#"{"payload-base64": "?"}"#, "payload-base64 is not valid base64"),
             (r#"{"schema-version": 1}"#, "needs a schema-type"),
             (r#"{"schema-type": "avro"}"#, "`AVRO`"),
-            (r#"{"schema-type": "AVRO", "payload": {}}"#, "give it as payload-base64"),
+            (r#"{"schema-type": "PROTOBUF", "payload": {}}"#, "give it as payload-base64"),
+            (r#"{"schema-type": "AVRO", "payload": {}}"#, "the schema is invalid"),
+            (
+                r#"{"schema-type": "AVRO", "schema-definition": {"type": "int"}, "payload": 1.5}"#,
+                "must be of the type int",
+            ),
             (r#"{"tombstone": true, "payload": ""}"#, "has no payload"),
             ("[1]", "found an array"),
         ] {

@@ -6,6 +6,7 @@
 //! Source: the Avro specification, 1.12.
 
 pub(super) mod encode;
+pub(super) mod from_json;
 pub(super) mod layout;
 pub(super) mod redact;
 

@@ -10,7 +10,7 @@ use crate::decode::{BYTES_PER_STEP, Decoded, deeper, json};
 
 pub(in crate::decode) const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
 
-fn long(number: i64) -> Vec<u8> {
+pub(super) fn long(number: i64) -> Vec<u8> {
     let mut bytes = Vec::new();
     put_varint(&mut bytes, to_zigzag(number));
     bytes

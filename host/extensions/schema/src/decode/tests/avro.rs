@@ -2,7 +2,7 @@ use serde_json::{Value as Json, json};
 
 use super::{assert_fails, format, schema, selected, whole};
 use crate::SchemaKind;
-use crate::decode::Format;
+use crate::decode::{Format, avro_from_json};
 
 fn record(name: &str, fields: &[(&str, Json)]) -> Json {
     let fields: Vec<_> = fields.iter().map(|(name, kind)| json!({ "name": name, "type": kind })).collect();
@@ -59,6 +59,89 @@ fn each_type_is_decoded_and_skipped() {
     }
     (0..payload.len())
         .for_each(|length| assert_fails(selected(&format, &payload[..length], "flag"), "past the end"));
+}
+
+fn encoded(definition: &Json, json: &str) -> Result<Vec<u8>, String> {
+    avro_from_json(&schema(SchemaKind::Avro, definition.to_string(), &[]).unwrap(), json)
+}
+
+fn sample_as_json() -> (Json, String) {
+    let (definition, payload, _) = sample();
+    let json = whole(&avro(&definition, &definition), &payload).unwrap();
+    (definition, json)
+}
+
+#[test]
+fn json_of_each_type_is_encoded_again() {
+    let (definition, json) = sample_as_json();
+    assert_eq!(whole(&avro(&definition, &definition), &encoded(&definition, &json).unwrap()), Ok(json));
+}
+
+#[test]
+fn sample_is_encoded_as_the_avro_library_reads_it() {
+    use apache_avro::types::Value as Avro;
+    let logical = |kind, name| json!({ "type": kind, "logicalType": name });
+    let money = json!({ "type": "fixed", "name": "M", "size": 3, "logicalType": "decimal", "precision": 6, "scale": 2 });
+    let defaults = json!({ "type": "record", "name": "D", "fields": [
+        { "name": "a", "type": ["null", "int"] }, { "name": "b", "type": "bytes", "default": "\u{ff}" },
+    ]});
+    let union = |index, value| Avro::Union(index, Box::new(value));
+    let filled = [("a".into(), union(0, Avro::Null)), ("b".into(), Avro::Bytes(vec![0xff]))];
+    for (definition, json, expected) in [
+        (
+            logical("long", "timestamp-millis"),
+            r#""1970-01-01T01:00:01.5+01:00""#,
+            Avro::TimestampMillis(1_500),
+        ),
+        (logical("long", "timestamp-micros"), "7", Avro::TimestampMicros(7)),
+        (logical("int", "date"), r#""1970-01-03""#, Avro::Date(2)),
+        (logical("int", "time-millis"), r#""1.25s""#, Avro::TimeMillis(1_250)),
+        (money, "-0.5", Avro::Decimal([0xff_u8, 0xff, 0xce].into())),
+        (json!(["null", "long", "double"]), "2.5", union(2, Avro::Double(2.5))),
+        (json!("float"), r#""-Infinity""#, Avro::Float(f32::NEG_INFINITY)),
+        (json!({ "type": "array", "items": "int" }), "[1, 2]", Avro::Array(vec![Avro::Int(1), Avro::Int(2)])),
+        (defaults, "{}", Avro::Record(filled.into())),
+    ] {
+        let (schema, bytes) = (
+            apache_avro::Schema::parse_str(&definition.to_string()).unwrap(),
+            encoded(&definition, json).unwrap(),
+        );
+        let reader = apache_avro::reader::datum::GenericDatumReader::builder(&schema).build().unwrap();
+        assert_eq!(reader.read_value(&mut &bytes[..]).unwrap(), expected, "{json}");
+    }
+}
+
+#[test]
+fn sample_that_does_not_fit_names_the_place() {
+    let line = record(
+        "Line",
+        &[("price", decimal(2)), ("day", json!(["null", { "type": "int", "logicalType": "date" }]))],
+    );
+    let order = record("Order", &[("lines", json!({ "type": "array", "items": line }))]);
+    for (json, reason) in [
+        ("[]", "payload must be an object with the fields of Order"),
+        ("{}", "payload.lines is missing"),
+        (r#"{"line": []}"#, "payload.line is not a field of Order"),
+        (
+            r#"{"lines": [{"price": 1}, {"price": 1.005}]}"#,
+            "payload.lines[1].price must be a number with at most 2",
+        ),
+        (
+            r#"{"lines": [{"price": 1, "day": "2025-06-01T12:00:00Z"}]}"#,
+            "payload.lines[0].day must be a time",
+        ),
+    ] {
+        assert_fails(encoded(&order, json), reason);
+    }
+}
+
+#[test]
+fn fuzz_samples() {
+    let (definition, json) = sample_as_json();
+    let schema = schema(SchemaKind::Avro, definition.to_string(), &[]).unwrap();
+    weir_fuzz::fuzz(&[json.into()], |bytes, _| {
+        drop(avro_from_json(&schema, &String::from_utf8_lossy(bytes)))
+    });
 }
 
 #[test]

@@ -1,0 +1,198 @@
+//! Encodes a sample, given in the JSON that `json_text` writes, as Avro. Unlike the decoders' errors, these may name its fields.
+//!
+//! Source: the Avro specification, 1.12.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use chrono::{DateTime, NaiveDate, NaiveTime};
+use num_bigint::BigInt;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use super::encode::{encode, long};
+use crate::Schema;
+use crate::avro::{NodeType, Primitive};
+use crate::decode::hints::{Definition, Meaning, Type};
+use crate::decode::{BYTES_PER_STEP, Budget, Decoded, NANOS_PER_SECOND, deeper};
+
+/// Keeps all digits of a number.
+type Raw<'a> = &'a serde_json::value::RawValue;
+
+/// No decimal that can be decoded is shifted by more digits.
+const MAX_SHIFT: u32 = 1_300;
+
+/// Encodes `json` with an Avro schema. A missing field has its default, or else is null. A value of a union takes the
+/// first branch that holds it.
+///
+/// # Errors
+/// Names the place in `json` that does not fit the schema.
+pub fn avro_from_json(schema: &Schema, json: &str) -> Result<Vec<u8>, String> {
+    let definition = Definition::new(schema).map_err(|reason| format!("the schema is invalid: {reason}"))?;
+    value(definition.root(), json, "payload", 0, &mut Budget::default()).map_err(|reason| reason.to_string())
+}
+
+fn value(declared: Type<'_>, json: &str, path: &str, depth: usize, budget: &mut Budget) -> Decoded<Vec<u8>> {
+    let depth = deeper(depth)?;
+    budget.charge(1 + json.len() / BYTES_PER_STEP)?;
+    let misfit = || format!("{path} must be {}", expected(declared));
+    let mut bytes = Vec::new();
+    match declared.kind() {
+        NodeType::Union(_) => {
+            let mut reasons = Vec::new();
+            for (index, branch) in (0..).zip(declared.branches()) {
+                match value(branch, json, path, depth, budget) {
+                    Ok(bytes) => return Ok([long(index), bytes].concat()),
+                    Err(reason) if !branch.is_null() => reasons.push(reason),
+                    Err(_not_null) => {}
+                }
+            }
+            return Err(<[_; 1]>::try_from(reasons).map_or_else(|_several| misfit().into(), |[only]| only));
+        }
+        NodeType::Record { name: record, fields } => {
+            let mut members: BTreeMap<String, Raw<'_>> = parse(json).ok_or_else(misfit)?;
+            if let Some(name) = members.keys().find(|name| fields.iter().all(|field| field.name != **name)) {
+                return Err(format!("{path}.{name} is not a field of {record}").into());
+            }
+            for field in fields {
+                let (path, kind) = (format!("{path}.{}", field.name), declared.at(field.schema));
+                let json = match members.remove(&field.name) {
+                    Some(member) => member.to_string(),
+                    None => match declared.default_of(field, depth, budget)? {
+                        Some(default) => default.to_string(),
+                        None if kind.branches().any(Type::is_null) => "null".to_owned(),
+                        None => return Err(format!("{path} is missing, and has no default").into()),
+                    },
+                };
+                bytes.extend(value(kind, &json, &path, depth, budget)?);
+            }
+        }
+        NodeType::Array(item) => {
+            for (index, json) in parse::<Vec<Raw<'_>>>(json).ok_or_else(misfit)?.iter().enumerate() {
+                let item = value(declared.at(*item), json.get(), &format!("{path}[{index}]"), depth, budget)?;
+                bytes.extend([long(1), item].concat());
+            }
+            bytes.push(0);
+        }
+        NodeType::Map(item) => {
+            for (key, json) in parse::<BTreeMap<String, Raw<'_>>>(json).ok_or_else(misfit)? {
+                let item = value(declared.at(*item), json.get(), &format!("{path}.{key}"), depth, budget)?;
+                bytes.extend([long(1), with_length(key.as_bytes()), item].concat());
+            }
+            bytes.push(0);
+        }
+        _ => bytes = scalar(declared, json).ok_or_else(misfit)?,
+    }
+    Ok(bytes)
+}
+
+fn parse<'a, T: Deserialize<'a>>(json: &'a str) -> Option<T> {
+    serde_json::from_str(json).ok()
+}
+
+fn with_length(bytes: &[u8]) -> Vec<u8> {
+    [long(bytes.len().cast_signed() as i64), bytes.to_vec()].concat()
+}
+
+fn scalar(declared: Type<'_>, json: &str) -> Option<Vec<u8>> {
+    let text = parse::<String>(json);
+    let bytes = match (declared.kind(), declared.meaning(), text) {
+        (_, Meaning::Time { unit, is_span }, Some(text)) => {
+            let (nanos, unit) = (nanos(&text, is_span)?, i128::from(unit));
+            return encode(
+                declared,
+                &i64::try_from((nanos % unit == 0).then_some(nanos / unit)?).ok()?.into(),
+            );
+        }
+        (_, Meaning::Decimal { scale }, _) => {
+            let number = unscaled(json, scale)?;
+            let bytes = number.to_signed_bytes_be();
+            let size =
+                if let NodeType::Fixed { size: size @ ..=512, .. } = declared.kind() { *size } else { 0 };
+            let sign = if number < BigInt::ZERO { 0xff } else { 0 };
+            [vec![sign; (size as usize).saturating_sub(bytes.len())], bytes].concat()
+        }
+        (_, Meaning::BigDecimal, _) => {
+            let (number, scale) = decimal(json)?;
+            [with_length(&number.to_signed_bytes_be()), long(scale)].concat()
+        }
+        (NodeType::Fixed { .. }, Meaning::Uuid, Some(text)) if text.len() == 36 => {
+            u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes().to_vec()
+        }
+        (NodeType::Fixed { .. } | NodeType::Primitive(Primitive::Bytes), _, text) => {
+            BASE64_STANDARD.decode(text?).ok()?
+        }
+        (NodeType::Primitive(width @ (Primitive::Float | Primitive::Double)), _, Some(text)) => {
+            let number = text.parse::<f64>().ok().filter(|number| !number.is_finite())?;
+            let is_single = *width == Primitive::Float;
+            return Some(if is_single {
+                (number as f32).to_le_bytes().into()
+            } else {
+                number.to_le_bytes().into()
+            });
+        }
+        _ => return encode(declared, &parse::<Json>(json)?),
+    };
+    match declared.kind() {
+        NodeType::Fixed { size, .. } => (bytes.len() as u64 == *size).then_some(bytes),
+        _ => Some(with_length(&bytes)),
+    }
+}
+
+/// Reads `1.5s`, or else a date or a time in RFC 3339.
+fn nanos(text: &str, is_span: bool) -> Option<i128> {
+    if is_span {
+        return unscaled(text.strip_suffix('s')?, 9)?.try_into().ok();
+    }
+    let date = || Some(text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN).and_utc());
+    let time = DateTime::parse_from_rfc3339(text).ok().map(|time| time.to_utc()).or_else(date)?;
+    Some(
+        i128::from(time.timestamp()) * i128::from(NANOS_PER_SECOND)
+            + i128::from(time.timestamp_subsec_nanos()),
+    )
+}
+
+/// Returns the digits of a number, and its scale.
+fn decimal(number: &str) -> Option<(BigInt, i64)> {
+    let (digits, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let scale = i64::try_from(fraction.len()).ok()? - i64::from(exponent.parse::<i32>().ok()?);
+    Some((format!("{whole}{fraction}").parse().ok()?, scale))
+}
+
+/// Returns the digits of a number at a scale, unless it would have to be rounded.
+fn unscaled(number: &str, scale: i64) -> Option<BigInt> {
+    let (digits, own) = decimal(number)?;
+    let shift = u32::try_from(scale.abs_diff(own)).ok().filter(|shift| *shift <= MAX_SHIFT)?;
+    let factor = BigInt::from(10).pow(shift);
+    if scale >= own {
+        Some(digits * factor)
+    } else {
+        (&digits % &factor == BigInt::ZERO).then(|| digits / factor)
+    }
+}
+
+/// Says what a sample must have for a type.
+fn expected(declared: Type<'_>) -> String {
+    match (declared.kind(), declared.meaning()) {
+        (_, Meaning::Time { is_span: true, .. }) => {
+            r#"a duration such as "1.5s", no finer than its unit"#.into()
+        }
+        (_, Meaning::Time { .. }) => {
+            r#"a time such as "2025-06-01T12:00:00Z" or "2025-06-01", no finer than its unit"#.into()
+        }
+        (_, Meaning::Decimal { scale }) => format!("a number with at most {scale} decimal places"),
+        (_, Meaning::BigDecimal) => "a number".into(),
+        (_, Meaning::NumberText) => "a string that holds a number".into(),
+        (_, Meaning::Uuid) => "a UUID".into(),
+        (NodeType::Union(_), _) => Vec::from_iter(declared.branches().take(8).map(expected)).join(" or "),
+        (NodeType::Primitive(Primitive::Bytes), _) => "bytes in base64".into(),
+        (NodeType::Fixed { size, .. }, _) => format!("{size} bytes in base64"),
+        (NodeType::Primitive(primitive), _) => format!("of the type {}", primitive.name()),
+        (NodeType::Enum { symbols, .. }, _) => format!("one of {}", symbols.join(", ")),
+        (NodeType::Array(_), _) => "a list".into(),
+        (NodeType::Map(_), _) => "an object".into(),
+        (NodeType::Record { name, .. }, _) => format!("an object with the fields of {name}"),
+    }
+}
