@@ -9,5 +9,4 @@ pub(crate) mod released;
 mod released_api;
 mod version;
 pub(crate) mod with_brokers;
-pub(crate) mod with_clients;
 pub(crate) mod with_tools;
