@@ -38,7 +38,7 @@ const CPU_TARGET: f64 = 0.1;
 /// The same with the Java source.
 const JAVA_CPU_TARGET: f64 = 0.5;
 /// The same with a source that parses the body.
-const JAVA_BODY_CPU_TARGET: f64 = 1.0;
+const JAVA_BODY_CPU_TARGET: f64 = 0.5;
 /// Maximum ratio of the CPU time for a binding for all consumers to that for a class filter.
 const BINDING_CPU_TARGET: f64 = 2.0;
 /// Maximum memory of one instance of the Java filter, in MiB.

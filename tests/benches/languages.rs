@@ -1,28 +1,28 @@
 //! Server CPU time per message for the same condition in Rust, Python, TypeScript, Java, Go and CEL.
 //!
 //! All filters scan one backlog in turn, with optimised code, and accept a tenth of it. The time covers the whole
-//! server: reading, filtering, delivery and acknowledgement. This is done once for single messages and once for
-//! batches, where the server's own share is smaller. Ratios are medians of the per-round ratios.
+//! server: reading, filtering, delivery and acknowledgement. This is done for batches of small and of large
+//! orders. Ratios are medians of the per-round ratios.
 //!
-//! Run with `make bench`. `WEIR_BIN` selects another binary, and `WEIR_BENCH_MESSAGES` the size of the backlog.
+//! Run with `make bench`. `WEIR_BIN` selects another binary, and `WEIR_BENCH_MESSAGES` the number of small orders.
 //! Prints all results, then exits with 1 if a target was missed.
 
 use std::error::Error;
 use std::process::ExitCode;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use weir_client::{Client, ClientOptions, ConsumerOptions, InitialPosition};
 use weir_tests::load::{self, Entries, median};
 use weir_tests::projects::{Project, succeeded};
-use weir_tests::pulsar::{batch_entry, entry};
+use weir_tests::pulsar::batch_entry;
 use weir_tests::weir::{Home, Weir};
 use weir_tests::{process, wait};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-const ROUNDS: usize = 3;
-const DEFAULT_MESSAGES: u64 = 1_000_000;
-const PAYLOAD_LEN: usize = 120;
+const ROUNDS: usize = 5;
+const DEFAULT_MESSAGES: u64 = 500_000;
+const PAYLOAD_LENS: [usize; 2] = [600, 4096];
 
 /// The number of distinct messages, which is also the size of a batch.
 const CYCLE: u64 = 100;
@@ -37,8 +37,8 @@ struct Filter {
     class: &'static str,
     /// The language and directory in `tests/sdk`, or `None` for the built-in filter.
     guest: Option<(&'static str, &'static str)>,
-    /// The index of the baseline, and the highest acceptable ratio to it.
-    target: Option<(usize, f64)>,
+    /// The index of the baseline, and the highest acceptable ratio to it for each payload length.
+    target: Option<(usize, [f64; 2])>,
 }
 
 const FILTERS: [Filter; 9] = [
@@ -47,70 +47,75 @@ const FILTERS: [Filter; 9] = [
         label: "Python, properties",
         class: "bench.Python",
         guest: Some(("python", "bench")),
-        target: Some((0, 3.0)),
+        target: Some((0, [3.0; 2])),
     },
     Filter {
         label: "TypeScript, properties",
         class: "bench.TypeScript",
         guest: Some(("typescript", "bench")),
-        target: Some((0, 3.0)),
+        target: Some((0, [3.0; 2])),
     },
+    Filter { label: "weir.Cel, JSON", class: "weir.Cel", guest: None, target: None },
     Filter {
         label: "Rust, JSON",
         class: "bench.RustJson",
         guest: Some(("rust", "bench-json")),
-        target: None,
+        target: Some((3, [2.5, 1.5])),
     },
-    Filter { label: "weir.Cel, JSON", class: "weir.Cel", guest: None, target: Some((3, 2.0)) },
     Filter {
         label: "Java, JSON",
         class: "bench.JavaJson",
         guest: Some(("java", "bench-json")),
-        target: None,
+        target: Some((3, [2.5, 1.5])),
     },
-    Filter { label: "Go, JSON", class: "bench.GoJson", guest: Some(("go", "bench-json")), target: None },
+    Filter {
+        label: "Go, JSON",
+        class: "bench.GoJson",
+        guest: Some(("go", "bench-json")),
+        target: Some((3, [2.5, 1.5])),
+    },
     Filter {
         label: "Python, JSON",
         class: "bench.PythonJson",
         guest: Some(("python", "bench-json")),
-        target: None,
+        target: Some((3, [5.0, 3.0])),
     },
     Filter {
         label: "TypeScript, JSON",
         class: "bench.TypeScriptJson",
         guest: Some(("typescript", "bench-json")),
-        target: None,
+        target: Some((3, [2.5, 3.0])),
     },
 ];
 
 /// Returns the properties and payload of a message. The last two of every twenty pass.
-fn order(n: usize) -> ([(&'static str, &'static str); 2], Vec<u8>) {
+fn order(n: usize, len: usize) -> ([(&'static str, &'static str); 2], Vec<u8>) {
     let (priority, region) = (&"0123456789"[n % 10..][..1], ["us", "eu"][n / 10 % 2]);
+    let item =
+        |line| json!({ "sku": format!("s-{:05}", n * 97 + line), "quantity": line % 9, "price": 19.95 });
+    let items = Value::from_iter((0..(len - 150) / 50).map(item));
     let start = format!(
-        r#"{{"id":{n},"customer":"c-{n:06}","priority":{priority},"amount":{n}.95,"region":"{region}","note":""#
+        r#"{{"id":{n},"customer":"c-{n:06}","priority":{priority},"items":{items},"region":"{region}","note":""#
     );
-    let payload = format!("{start:x<width$}\"}}", width = PAYLOAD_LEN - 2);
+    let payload = format!("{start:x<width$}\"}}", width = len - 2);
     ([("priority", priority), ("region", region)], payload.into_bytes())
 }
 
-fn publish(weir: &Weir, topic: &str, count: u64, batch_size: u64) {
-    let orders = Vec::from_iter((0..CYCLE as usize).map(order));
+fn publish(weir: &Weir, topic: &str, count: u64, len: usize) {
+    let orders = Vec::from_iter((0..CYCLE as usize).map(|n| order(n, len)));
     let messages = Vec::from_iter(orders.iter().map(|(properties, payload)| (&properties[..], &payload[..])));
-    let templates = match batch_size {
-        1 => messages.iter().map(|(properties, payload)| entry("p", 0, properties, payload)).collect(),
-        _ => vec![batch_entry("p", 0, &messages)],
-    };
-    let entries = Entries { templates: &templates, messages: batch_size, count: count / batch_size };
+    let entries =
+        Entries { templates: &[batch_entry("p", 0, &messages)], messages: CYCLE, count: count / CYCLE };
     let _elapsed = load::publish(weir.pulsar, topic, entries);
 }
 
 /// Subscribes from the start and receives `count` messages, all of which must satisfy the condition.
-async fn consume(weir: &Weir, topic: &str, subscription: &str, count: u64) -> Result<()> {
+async fn consume(weir: &Weir, topic: &str, subscription: &str, count: u64, len: usize) -> Result<()> {
     let client = Client::connect(&weir.service_url(), ClientOptions::default()).await?;
     let options =
         ConsumerOptions { initial_position: InitialPosition::Earliest, ..ConsumerOptions::default() };
     let mut consumer = client.subscribe(&[topic.to_owned()], subscription, options).await?;
-    let passing = Vec::from_iter((0..CYCLE as usize).filter(|n| n % 20 >= 18).map(|n| order(n).1));
+    let passing = Vec::from_iter((0..CYCLE as usize).filter(|n| n % 20 >= 18).map(|n| order(n, len).1));
     for (number, expected) in (1..=count).zip(passing.iter().cycle()) {
         let message = tokio::time::timeout(wait::TEST_TIMEOUT, consumer.receive()).await??;
         assert_eq!(message.payload, expected[..], "{subscription} received the wrong message");
@@ -122,12 +127,12 @@ async fn consume(weir: &Weir, topic: &str, subscription: &str, count: u64) -> Re
 }
 
 /// Returns each filter's CPU time in each round, in microseconds per message.
-async fn measure(weir: &Weir, count: u64, batch_size: u64) -> Result<Vec<Vec<f64>>> {
-    let topic = format!("persistent://public/default/orders-{batch_size}");
-    consume(weir, &topic, "retains-the-backlog", 0).await?;
-    publish(weir, &topic, count, batch_size);
+async fn measure(weir: &Weir, count: u64, len: usize) -> Result<Vec<Vec<f64>>> {
+    let topic = format!("persistent://public/default/orders-{len}");
+    consume(weir, &topic, "retains-the-backlog", 0, len).await?;
+    publish(weir, &topic, count, len);
     // An unmeasured scan fills the caches, and lets the store finish its background work.
-    let _elapsed = load::consume(weir.pulsar, &topic, "warm-up", count / batch_size, batch_size);
+    let _elapsed = load::consume(weir.pulsar, &topic, "warm-up", count / CYCLE, CYCLE);
 
     let mut costs = vec![Vec::new(); FILTERS.len()];
     for round in 0..ROUNDS {
@@ -136,7 +141,7 @@ async fn measure(weir: &Weir, count: u64, batch_size: u64) -> Result<Vec<Vec<f64
             let config = if filter.guest.is_some() { json!({}) } else { json!({"expression": EXPRESSION}) };
             weir.bind(&topic, &subscription, filter.class, &config, "withhold");
             let before = process::cpu(weir.pid());
-            consume(weir, &topic, &subscription, count / 10).await?;
+            consume(weir, &topic, &subscription, count / 10, len).await?;
             costs.push((process::cpu(weir.pid()) - before) * 1e6 / count as f64);
         }
     }
@@ -145,14 +150,18 @@ async fn measure(weir: &Weir, count: u64, batch_size: u64) -> Result<Vec<Vec<f64
 
 /// Prints the results for one backlog, and returns whether all targets are met.
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
-fn report(count: u64, batch_size: u64, costs: &[Vec<f64>]) -> bool {
-    println!("\nserver CPU per message; {count} messages of {PAYLOAD_LEN} bytes, {batch_size} per entry");
+fn report(count: u64, size: usize, costs: &[Vec<f64>]) -> bool {
+    println!("\nserver CPU per message; {count} messages of {} bytes, {CYCLE} per entry", PAYLOAD_LENS[size]);
     let mut all_met = true;
     for (filter, own) in FILTERS.iter().zip(costs) {
         print!("{:<24}{:>6.2} µs", filter.label, median(own.iter().copied()));
-        if let Some((baseline, target)) = filter.target {
+        if let Some((baseline, targets)) = filter.target {
+            let (label, target) = (FILTERS[baseline].label, targets[size]);
             let ratio = median(own.iter().zip(&costs[baseline]).map(|(own, baseline)| own / baseline));
-            print!("{ratio:>7.2}x Rust  target {target}x {}", if ratio <= target { "met" } else { "MISSED" });
+            print!(
+                "{ratio:>7.2}x {label:<18}target {target}x {}",
+                if ratio <= target { "met" } else { "MISSED" }
+            );
             all_met &= ratio <= target;
         }
         println!();
@@ -163,15 +172,15 @@ fn report(count: u64, batch_size: u64, costs: &[Vec<f64>]) -> bool {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<ExitCode> {
     let count = std::env::var("WEIR_BENCH_MESSAGES").map_or(Ok(DEFAULT_MESSAGES), |text| text.parse())?;
-    let count = count.next_multiple_of(CYCLE);
     let weir = Home::new().set("plugins.tiered-compilation=false").start();
     for (language, guest) in FILTERS.iter().filter_map(|filter| filter.guest) {
         let project = Project::guest(language, guest);
         succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
     }
     let mut all_met = true;
-    for batch_size in [1, CYCLE] {
-        all_met &= report(count, batch_size, &measure(&weir, count, batch_size).await?);
+    for (size, len) in PAYLOAD_LENS.into_iter().enumerate() {
+        let count = (count * PAYLOAD_LENS[0] as u64 / len as u64).next_multiple_of(CYCLE);
+        all_met &= report(count, size, &measure(&weir, count, len).await?);
     }
     Ok(if all_met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -127,6 +127,8 @@ ORDERS, EVENTS, HEADERS = Data(_order, 50, repeats=4), Data(_event, repeats=50),
 PROPERTY, FIELD = "properties.kind == 'alert'", "payload.kind == 'alert'"
 WHOLE, ANY_READING = "size(payload) > 1 && payload.field0 == 1", "payload.values.exists(x, x > 500)"
 MASK: dict[str, object] = {"fields": [{"path": "kind", "action": "keep-last", "count": 1}]}
+HIDE_NAMES = {"class": "weir.Redact", "config": {"fields": [{"path": "items[*].name", "action": "hash"}]}}
+BY_FIELD = {"class": "weir.Cel", "config": {"expression": FIELD}}
 PATTERN = "(?i)connection (refused|reset)|timed out"
 
 ROWS = {
@@ -173,10 +175,21 @@ ROWS = {
         )
         for name in ("ZSTD", "ZLib")
     },
+    "ZLib batches, a mask; LZ4": Row(
+        redact(ORDERS._replace(compression="ZLib"), MASK), redact(ORDERS._replace(compression="LZ4"), MASK), 2.2
+    ),
+    "a filter after a redaction; before it": Row(
+        Use(ORDERS, {"filters": [HIDE_NAMES, BY_FIELD]}), Use(ORDERS, {"filters": [BY_FIELD, HIDE_NAMES]}), 1.4
+    ),
     "allow list of 190 of 200 fields; of 4": Row(_allowing(190), _allowing(4)),
     "allow-properties, 2 of 20; a filter on one that passes all": Row(
         redact(HEADERS, {"allow-properties": ["kind", "header-0"]}),
         cel(HEADERS, "properties.kind != ''")._replace(passing_one_in=1),
         2.5,
+    ),
+    # This row is last, because the gateway then looks for retries and dead letters in every topic.
+    "no binding once a role is exempt; a filter on one property that passes all": Row(
+        Use(HEADERS, {"topic": "other", "required": "r", "except-roles": ["a"], "filters": [HIDE_NAMES]}, 1),
+        cel(HEADERS, "properties.kind != ''")._replace(passing_one_in=1),
     ),
 }

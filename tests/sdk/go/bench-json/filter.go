@@ -6,18 +6,14 @@ import "weir"
 type config struct{}
 
 func judge(_ *config, m *weir.Message) (weir.Verdict, error) {
-	var order struct {
-		Priority int64  `json:"priority"`
-		Region   string `json:"region"`
-	}
-	if err := m.JSON(&order); err != nil {
-		return 0, err
-	}
-	return weir.AcceptIf(order.Priority > 7 && order.Region == "eu"), nil
+	priority, _ := m.PayloadNumber("priority")
+	region, _ := m.PayloadText("region")
+	return weir.AcceptIf(priority > 7 && region == "eu"), nil
 }
 
 var filter = weir.Filter[config]{
-	Class: "bench.GoJson", Version: "1.0.0", Reads: []weir.Field{weir.Payload}, Judge: judge,
+	Class: "bench.GoJson", Version: "1.0.0", Judge: judge,
+	Reads: []weir.Field{weir.PayloadNumber("priority"), weir.PayloadText("region")},
 }
 
 func init() { weir.Register(filter) }

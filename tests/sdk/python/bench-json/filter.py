@@ -1,7 +1,6 @@
 import weir
 
 
-@weir.filter("bench.PythonJson", fields=["payload"])
+@weir.filter("bench.PythonJson", payload_numbers=["priority"], payload_texts=["region"])
 def is_urgent_in_europe(message: weir.Message) -> bool:
-    order = message.json()
-    return bool(order["priority"] > 7 and order["region"] == "eu")
+    return (message.payload_number("priority") or 0) > 7 and message.payload_text("region") == "eu"

@@ -1,6 +1,6 @@
 import { defineFilter } from "weir";
 
-export default defineFilter({ class: "bench.TypeScriptJson", fields: ["payload"] }, (message) => {
-  const order = message.json() as { priority: number; region: string };
-  return order.priority > 7 && order.region === "eu";
-});
+export default defineFilter(
+  { class: "bench.TypeScriptJson", payloadNumbers: ["priority"], payloadTexts: ["region"] },
+  (message) => (message.payloadNumber("priority") ?? 0) > 7 && message.payloadText("region") === "eu",
+);
