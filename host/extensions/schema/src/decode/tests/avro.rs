@@ -96,7 +96,7 @@ fn sample_is_encoded_as_the_avro_library_reads_it() {
         (logical("long", "timestamp-micros"), "7", Avro::TimestampMicros(7)),
         (logical("int", "date"), r#""1970-01-03""#, Avro::Date(2)),
         (logical("int", "time-millis"), r#""1.25s""#, Avro::TimeMillis(1_250)),
-        (money, "-0.5", Avro::Decimal([0xff_u8, 0xff, 0xce].into())),
+        (money, "-0.5", Avro::Decimal(apache_avro::Decimal::new([0xff_u8, 0xff, 0xce]).unwrap())),
         (json!(["null", "long", "double"]), "2.5", union(2, Avro::Double(2.5))),
         (json!("float"), r#""-Infinity""#, Avro::Float(f32::NEG_INFINITY)),
         (json!({ "type": "array", "items": "int" }), "[1, 2]", Avro::Array(vec![Avro::Int(1), Avro::Int(2)])),
