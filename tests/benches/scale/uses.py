@@ -176,10 +176,14 @@ ROWS = {
         for name in ("ZSTD", "ZLib")
     },
     "ZLib batches, a mask; LZ4": Row(
-        redact(ORDERS._replace(compression="ZLib"), MASK), redact(ORDERS._replace(compression="LZ4"), MASK), 2.2
+        redact(ORDERS._replace(compression="ZLib"), MASK),
+        redact(ORDERS._replace(compression="LZ4"), MASK),
+        2.2,
     ),
     "a filter after a redaction; before it": Row(
-        Use(ORDERS, {"filters": [HIDE_NAMES, BY_FIELD]}), Use(ORDERS, {"filters": [BY_FIELD, HIDE_NAMES]}), 1.4
+        Use(ORDERS, {"filters": [HIDE_NAMES, BY_FIELD]}),
+        Use(ORDERS, {"filters": [BY_FIELD, HIDE_NAMES]}),
+        1.4,
     ),
     "allow list of 190 of 200 fields; of 4": Row(_allowing(190), _allowing(4)),
     "allow-properties, 2 of 20; a filter on one that passes all": Row(

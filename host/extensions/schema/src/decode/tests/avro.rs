@@ -140,7 +140,7 @@ fn fuzz_samples() {
     let (definition, json) = sample_as_json();
     let schema = schema(SchemaKind::Avro, definition.to_string(), &[]).unwrap();
     weir_fuzz::fuzz(&[json.into()], |bytes, _| {
-        drop(avro_from_json(&schema, &String::from_utf8_lossy(bytes)))
+        drop(avro_from_json(&schema, &String::from_utf8_lossy(bytes)));
     });
 }
 
