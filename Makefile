@@ -431,7 +431,8 @@ $(TARGET)/pulsar/versions/%/classpath: tests/pulsar/versions/pom.xml
 
 .PHONY: run-pulsar
 run-pulsar: pulsar-4.2 ## run a real Pulsar on the ports 16650 and 18080 until Ctrl-C, which discards its data
-	PULSAR_PORT=16650 ADMIN_PORT=18080 tests/pulsar/versions/start $(TARGET)/pulsar/versions/4.2
+	PULSAR_PORT=16650 ADMIN_PORT=18080 tests/pulsar/versions/start $(TARGET)/pulsar/versions/4.2 \
+		defaultRetentionTimeInMinutes=1440 defaultRetentionSizeInMB=1024
 
 .PHONY: full-pulsar-versions
 full-pulsar-versions: $(PULSAR:%=pulsar-%) guests pulsar-clients build ## test the gateway with each Pulsar release at its defaults (PULSAR="3.0 4.0" ARGS="--only REGEX")

@@ -191,7 +191,7 @@ ROWS = {
         cel(HEADERS, "properties.kind != ''")._replace(passing_one_in=1),
         2.5,
     ),
-    # This row is last, because the gateway then looks for retries and dead letters in every topic.
+    # This row must be last, because the gateway then looks for retries and dead letters in every topic.
     "no binding once a role is exempt; a filter on one property that passes all": Row(
         Use(HEADERS, {"topic": "other", "required": "r", "except-roles": ["a"], "filters": [HIDE_NAMES]}, 1),
         cel(HEADERS, "properties.kind != ''")._replace(passing_one_in=1),

@@ -20,9 +20,8 @@ impl<'de> Deserialize<'de> for Content {
 }
 
 impl Content {
-    /// Returns the JSON, unless it is a string.
     pub(crate) fn as_json(&self) -> Option<&str> {
-        self.0.as_deref().map(RawValue::get).filter(|json| !json.starts_with('"'))
+        self.0.as_deref().map(RawValue::get)
     }
 
     /// Returns the bytes of the key `name`, or those of `NAME-base64`.

@@ -187,10 +187,12 @@ fn parse_line(
             properties: line.schema_properties,
         }),
     };
-    let avro = writer.as_ref().filter(|writer| writer.kind == SchemaKind::Avro).zip(line.payload.as_json());
-    let encoded = avro.map(|(writer, json)| avro_from_json(writer, json));
-    let payload = line.payload.or_base64(line.payload_base64, "payload")?;
-    let payload = encoded.transpose().map_err(anyhow::Error::msg)?.map(Bytes::from).or(payload);
+    let payload = match (&writer, line.payload.as_json(), &line.payload_base64) {
+        (Some(writer), Some(json), None) if writer.kind == SchemaKind::Avro => {
+            Some(avro_from_json(writer, json).map_err(anyhow::Error::msg)?.into())
+        }
+        _ => line.payload.or_base64(line.payload_base64, "payload")?,
+    };
     let latest =
         writer.clone().map(|writer| Schema { data: latest.map_or(writer.data, Vec::from), ..writer });
     let spec = FormatSpec {
@@ -401,10 +403,10 @@ mod tests {
             (r#"{"schema-version": 1}"#, "needs a schema-type"),
             (r#"{"schema-type": "avro"}"#, "`AVRO`"),
             (r#"{"schema-type": "PROTOBUF", "payload": {}}"#, "give it as payload-base64"),
-            (r#"{"schema-type": "AVRO", "payload": {}}"#, "the schema is invalid"),
+            (r#"{"schema-type": "AVRO", "payload": {}}"#, "schema-definition is missing"),
             (
-                r#"{"schema-type": "AVRO", "schema-definition": {"type": "int"}, "payload": 1.5}"#,
-                "must be of the type int",
+                r#"{"schema-type": "AVRO", "schema-definition": {"type": "int"}, "payload": "9"}"#,
+                "must be an integer",
             ),
             (r#"{"tombstone": true, "payload": ""}"#, "has no payload"),
             ("[1]", "found an array"),

@@ -15,7 +15,7 @@ use crate::avro::{AvroSchema, Field, Node, NodeId, NodeType, Primitive};
 use crate::{Schema, SchemaKind};
 
 /// Maximum size of a decimal's unscaled value, which takes quadratic time to convert. It holds 1,200 digits.
-const MAX_DECIMAL_BYTES: usize = 512;
+pub(super) const MAX_DECIMAL_BYTES: usize = 512;
 
 /// Decimals with a larger scale are written with an exponent.
 const MAX_PLAIN_SCALE: usize = 64;
@@ -170,6 +170,11 @@ impl<'a> Type<'a> {
     #[inline]
     pub(super) fn at(self, id: NodeId) -> Self {
         Self { id, ..self }
+    }
+
+    /// Returns the most digits that a decimal may have.
+    pub(super) fn precision(self) -> Option<u64> {
+        self.definition.nodes[self.id].attributes.get("precision")?.as_u64()
     }
 
     /// Returns the branches of a union, or else the type itself.

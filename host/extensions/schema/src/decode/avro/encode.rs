@@ -16,6 +16,11 @@ pub(super) fn long(number: i64) -> Vec<u8> {
     bytes
 }
 
+pub(super) fn is_uuid(text: &str) -> bool {
+    text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && text.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
+}
+
 pub(in crate::decode) fn is_plain_string(declared: Type<'_>) -> bool {
     *declared.kind() == NodeType::Primitive(Primitive::String) && declared.meaning() == Meaning::Plain
 }
@@ -25,10 +30,7 @@ pub(in crate::decode) fn encode(declared: Type<'_>, value: &Json) -> Option<Vec<
     let is_valid_text = |text: &str| match declared.meaning() {
         Meaning::Plain => true,
         Meaning::NumberText => json::number_in(text).is_some(),
-        Meaning::Uuid => {
-            text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
-                && text.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
-        }
+        Meaning::Uuid => is_uuid(text),
         _ => false,
     };
     Some(match (declared.kind(), value) {

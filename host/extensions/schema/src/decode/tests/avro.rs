@@ -98,6 +98,9 @@ fn sample_is_encoded_as_the_avro_library_reads_it() {
         (logical("int", "time-millis"), r#""1.25s""#, Avro::TimeMillis(1_250)),
         (money, "-0.5", Avro::Decimal(apache_avro::Decimal::new([0xff_u8, 0xff, 0xce]).unwrap())),
         (json!(["null", "long", "double"]), "2.5", union(2, Avro::Double(2.5))),
+        (json!(["double", "long"]), "9007199254740993", union(1, Avro::Long(9_007_199_254_740_993))),
+        (json!(["float", "double"]), "1e300", union(1, Avro::Double(1e300))),
+        (json!(["bytes", "string"]), r#""lamp""#, union(1, Avro::String("lamp".into()))),
         (json!("float"), r#""-Infinity""#, Avro::Float(f32::NEG_INFINITY)),
         (json!({ "type": "array", "items": "int" }), "[1, 2]", Avro::Array(vec![Avro::Int(1), Avro::Int(2)])),
         (defaults, "{}", Avro::Record(filled.into())),
@@ -128,10 +131,22 @@ fn sample_that_does_not_fit_names_the_place() {
         ),
         (
             r#"{"lines": [{"price": 1, "day": "2025-06-01T12:00:00Z"}]}"#,
-            "payload.lines[0].day must be a time",
+            "payload.lines[0].day must be a date",
         ),
     ] {
         assert_fails(encoded(&order, json), reason);
+    }
+    let uuid = json!({ "type": "fixed", "name": "U", "size": 16, "logicalType": "uuid" });
+    for (definition, json, reason) in [
+        (json!("float"), "1e40", "a float"),
+        (json!("double"), r#""Inf""#, "a double"),
+        (json!({ "type": "bytes", "logicalType": "decimal", "precision": 3 }), "1000", "and 3 digits"),
+        (json!({ "type": "int", "logicalType": "date" }), r#""25-06-01""#, "a date"),
+        (json!({ "type": "int", "logicalType": "time-millis" }), r#""1_0s""#, "a duration"),
+        (uuid, r#""123e4567-e89b-12d3-a456-42661417400-""#, "a UUID"),
+        (json!(["null", "int", "string"]), "true", "an integer of 32 bits; or payload must be a string"),
+    ] {
+        assert_fails(encoded(&definition, json), reason);
     }
 }
 
