@@ -44,7 +44,8 @@ def prepare(use: Use, broker: replay.Replayer, gateways: list[Gateway]) -> list[
             replay.count(gateway.address, topic, messages // use.passing_one_in, data.batch_size > 1)
             return (gateway.cpu_seconds() - before) * 1e6 / messages
 
-        gateway.call("PUT", "/weir/v1/bindings", {"topic": topic, **use.binding})
+        for binding in filter(None, [use.required, use.binding]):
+            gateway.call("PUT", "/weir/v1/bindings", {"topic": topic, **binding})
         return read
 
     return [reader(gateway) for gateway in gateways]

@@ -28,6 +28,8 @@ class Use(NamedTuple):
     data: Data
     binding: dict[str, object]
     passing_one_in: int = 10
+    # A required binding of the same topic.
+    required: dict[str, object] | None = None
 
 
 class Row(NamedTuple):
@@ -127,8 +129,7 @@ ORDERS, EVENTS, HEADERS = Data(_order, 50, repeats=4), Data(_event, repeats=50),
 PROPERTY, FIELD = "properties.kind == 'alert'", "payload.kind == 'alert'"
 WHOLE, ANY_READING = "size(payload) > 1 && payload.field0 == 1", "payload.values.exists(x, x > 500)"
 MASK: dict[str, object] = {"fields": [{"path": "kind", "action": "keep-last", "count": 1}]}
-HIDE_NAMES = {"class": "weir.Redact", "config": {"fields": [{"path": "items[*].name", "action": "hash"}]}}
-BY_FIELD = {"class": "weir.Cel", "config": {"expression": FIELD}}
+HIDE_NAMES = {"class": "weir.Redact", "config": {"fields": [{"path": "items[*].name", "action": "remove"}]}}
 PATTERN = "(?i)connection (refused|reset)|timed out"
 
 ROWS = {
@@ -180,10 +181,12 @@ ROWS = {
         redact(ORDERS._replace(compression="LZ4"), MASK),
         2.2,
     ),
-    "a filter after a redaction; before it": Row(
-        Use(ORDERS, {"filters": [HIDE_NAMES, BY_FIELD]}),
-        Use(ORDERS, {"filters": [BY_FIELD, HIDE_NAMES]}),
-        1.4,
+    "a filter behind a redaction of 40 items; the filter alone": Row(
+        cel(ORDERS, FIELD)._replace(required={"required": "names", "filters": [HIDE_NAMES]}),
+        cel(ORDERS, FIELD),
+    ),
+    "that redaction of all messages; the filter alone": Row(
+        Use(ORDERS, {"required": "all-names", "filters": [HIDE_NAMES]}, 1), cel(ORDERS, FIELD)
     ),
     "allow list of 190 of 200 fields; of 4": Row(_allowing(190), _allowing(4)),
     "allow-properties, 2 of 20; a filter on one that passes all": Row(
