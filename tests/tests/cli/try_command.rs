@@ -237,7 +237,7 @@ fn transform_shows_each_message_before_and_after() {
 #[test]
 fn redaction_of_a_binary_payload_is_shown_decoded() {
     let schema = json!({ "type": "record", "name": "R", "fields": [{ "name": "card", "type": "string" }] });
-    let line = json!({ "payload": "\u{8}4111", "schema-type": "AVRO", "schema-definition": schema });
+    let line = json!({ "payload": { "card": "4111" }, "schema-type": "AVRO", "schema-definition": schema });
     let config =
         |path, action| json!({ "fields": [{ "path": path, "action": action, "count": 2 }] }).to_string();
     let shown =
@@ -254,7 +254,7 @@ fn redaction_fails_a_message_whose_field_may_have_been_renamed() {
             Vec::from_iter(names.iter().map(|name| json!({ "name": name, "type": "string", "default": "" })));
         json!({ "type": "record", "name": "R", "fields": fields })
     };
-    let line = |written, latest| json!({ "payload": "\u{2}x", "schema-type": "AVRO", "schema-definition": schema(&[written]), "latest-schema-definition": schema(latest) });
+    let line = |written: &str, latest| json!({ "payload": { written: "x" }, "schema-type": "AVRO", "schema-definition": schema(&[written]), "latest-schema-definition": schema(latest) });
     let lines = [line("email", &["address"]), line("id", &["id", "email"]), line("address", &["address"])];
     for (optional, last) in [(false, "fail"), (true, "accept")] {
         let config = json!({ "fields": [{ "path": "email", "action": "replace", "value": "-", "optional": optional }] });
