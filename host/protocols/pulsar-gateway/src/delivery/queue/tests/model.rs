@@ -144,6 +144,8 @@ struct World {
     is_paused: bool,
     /// The messages that a recovery skips.
     skipped: HashSet<Id>,
+    /// Whether any recovery has skipped a message.
+    has_skipped: bool,
     // The broker.
     unacked: BTreeSet<Id>,
     /// The entries that the consumer has.
@@ -193,6 +195,7 @@ impl World {
             history,
             is_paused: false,
             skipped: HashSet::new(),
+            has_skipped: false,
             sent: BTreeSet::new(),
             last_entry: None,
             broker_permits: 0,
@@ -398,6 +401,7 @@ impl World {
     fn skip(&mut self, skipped: HashSet<Id>) {
         let messages = skipped.iter().map(|(entry, index)| (at(*entry), Some(*index)));
         self.pipeline.skip(weir_filter::Spans::of_messages(messages));
+        self.has_skipped |= !skipped.is_empty();
         self.skipped = skipped;
     }
 

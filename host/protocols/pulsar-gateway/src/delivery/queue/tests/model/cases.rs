@@ -18,11 +18,11 @@ fn check(case: Case, steps: impl IntoIterator<Item = Step>) {
     let mut world = World::new(case);
     steps.into_iter().for_each(|step| world.step(step));
     world.settle();
-    let World { case, connection, client_permits, broker_permits, .. } = world;
+    let World { case, connection, client_permits, broker_permits, has_skipped, .. } = world;
     assert_eq!(connection.queue.map_or(0, |queue| queue.queued), 0);
     assert_eq!(client_permits, i64::from(case.receiver_queue));
-    // Only a consumer that has the subscription to itself reads ahead, and only if something is rejected.
-    let is_selective = case.fates.concat().iter().any(|fate| *fate != Fate::Accept);
+    // Only a consumer that has the subscription to itself reads ahead, and only if something is rejected or skipped.
+    let is_selective = has_skipped || case.fates.concat().iter().any(|fate| *fate != Fate::Accept);
     let most = if case.dispatch == Dispatch::Single && is_selective { 1000 } else { client_permits };
     assert!((client_permits..=most).contains(&broker_permits), "{broker_permits}");
 }
