@@ -445,8 +445,10 @@ impl World {
         let mut shown = copy.shown.iter().filter_map(|slot| Some((copy.entry, copy.slots[*slot as usize]?)));
         assert!(!shown.any(|id| self.skipped.contains(&id)), "{} has a skipped message", copy.entry);
         let is_aligned = matches!(layout, Some(Layout::Aligned { .. }));
+        // After a seek, the C++ client gets a batch with an additional slot.
+        let is_padded = copy.slots.len() > self.case.fates[copy.entry].len();
         self.history.has_renumbered |=
-            is_aligned || matches!(layout, Some(Layout::Rewritten | Layout::Filled { .. }));
+            is_aligned || is_padded || matches!(layout, Some(Layout::Rewritten | Layout::Filled { .. }));
         let sought = self.history.sought.filter(|(entry, _)| *entry == copy.entry);
         let later = |slots: &mut dyn Iterator<Item = &u32>| {
             let indexes = slots.filter_map(|slot| copy.slots[*slot as usize]);

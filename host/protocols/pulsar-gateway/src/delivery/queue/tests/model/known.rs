@@ -43,7 +43,7 @@ pub(super) struct Origin {
 #[derive(Default)]
 pub(super) struct History {
     switch: Switch,
-    /// Whether any consumer has received a renumbered batch, and whether any has been taken to have the option off.
+    /// Whether any consumer has received a renumbered or padded batch, and whether any has been taken to have the option off.
     pub(super) has_renumbered: bool,
     pub(super) has_doubted_option: bool,
     /// Whether the gateway has taken this connection's consumer to have the option off.
