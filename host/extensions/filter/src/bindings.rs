@@ -32,6 +32,7 @@ use crate::new_expression::NewExpression;
 use crate::observations::Observations;
 use crate::pattern::TopicPattern;
 use crate::payload_rules::PayloadRules;
+use crate::recovery::AckMemory;
 use crate::refusals::Refusals;
 use crate::required::Policy;
 use crate::required::copies::Findings;
@@ -62,6 +63,7 @@ pub struct Bindings {
     payload_rules: Arc<PayloadRules>,
     refusals: Refusals,
     observations: Observations,
+    acknowledgements: Arc<AckMemory>,
     supervision: controls::Supervision,
     /// Whether its changes concern no consumer.
     is_draft: bool,
@@ -103,6 +105,7 @@ impl Bindings {
             live: Arc::default(),
             refusals: Refusals::default(),
             observations: Observations::default(),
+            acknowledgements: Arc::default(),
             supervision: controls::Supervision::default(),
             is_draft: false,
         }
@@ -111,6 +114,11 @@ impl Bindings {
     /// Returns where the protocols note what a rewind must allow for.
     pub fn observations(&self) -> &Observations {
         &self.observations
+    }
+
+    /// Returns where the protocols note what consumers acknowledge.
+    pub fn acknowledgements(&self) -> &Arc<AckMemory> {
+        &self.acknowledgements
     }
 
     /// Returns the registry in which chains resolve their filters.

@@ -29,8 +29,8 @@ use crate::bindings::outline::ConsumerUse;
 use crate::bindings::source::{Applicable, ChainSource};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
-use crate::control::Recovery;
 use crate::footprint::{Conflict, Link};
+use crate::recovery::RunningRecovery;
 use crate::required::Policy;
 use crate::retry_topic::{differs_in_retry, holds_copies};
 use crate::shadow::{ShadowHandle, Shadows};
@@ -83,7 +83,7 @@ pub struct Chain {
     /// Set if two patterns match the topic, the consumer filter is invalid or a control stops delivery, in which case
     /// no filter is called. A change to any of them produces a new chain.
     pub(crate) blocked: Option<PauseReason>,
-    pub(crate) recovery: Option<Arc<Recovery>>,
+    pub(crate) recovery: Option<Arc<RunningRecovery>>,
     /// If set, the last filter of `binding` comes from here.
     pub(crate) consumer_filter: Option<Arc<ConsumerFilter>>,
     /// On a [retry topic](crate::retry_topic), the index of the first filter that may be waived.

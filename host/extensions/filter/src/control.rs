@@ -11,7 +11,7 @@ use weir_types::{Position, TopicName};
 
 use crate::binding::Target;
 use crate::chain::PauseReason;
-use crate::spans::Spans;
+use crate::recovery::RunningRecovery;
 
 /// A base topic and a subscription, or a RocketMQ group and an empty name.
 pub type Subscriber = (Target, String);
@@ -31,7 +31,7 @@ pub struct Control {
     pub pause: Option<Pause>,
     /// Set until its cursor has passed the messages that return.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovery: Option<Arc<Recovery>>,
+    pub recovery: Option<Arc<RunningRecovery>>,
 }
 
 /// A pause that lasts until an operator ends it.
@@ -44,34 +44,6 @@ pub struct Pause {
     /// For each partition, a position from which no entry has been delivered. It may be unknown.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ends: BTreeMap<TopicName, Position>,
-}
-
-/// A rewind that skips what the subscription has already been given.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct Recovery {
-    /// When it was stored, in milliseconds since the Unix epoch. This also identifies it.
-    pub since: u64,
-    /// Whether the cursors have been moved. Until then, delivery waits.
-    pub is_rewound: bool,
-    /// The partitions that take part.
-    pub partitions: BTreeMap<TopicName, Stretch>,
-    /// The entries of a gateway's dead-letter topic that are dropped when the cursors have passed their messages.
-    #[serde(default, skip_serializing_if = "Spans::is_empty")]
-    pub letters: Spans,
-}
-
-/// The entries of one partition that a recovery passes again.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stretch {
-    /// The first one.
-    pub start: Position,
-    /// The position after the last one.
-    pub end: Position,
-    /// The messages that are not delivered again. All were acknowledged before the recovery began.
-    pub skipped: Spans,
-    /// The broker's count of the subscription's expired messages before the rewind.
-    pub expired: u64,
 }
 
 impl Control {
@@ -93,15 +65,8 @@ impl Control {
     pub fn obstacle(&self) -> Option<PauseReason> {
         match (&self.pause, &self.recovery) {
             (Some(pause), _) => Some(PauseReason::ByOperator { by: pause.by.clone() }),
-            (None, Some(recovery)) if !recovery.is_rewound => Some(PauseReason::Rewinding),
+            (None, Some(recovery)) if recovery.holds_delivery() => Some(PauseReason::Rewinding),
             (None, _) => None,
         }
-    }
-}
-
-impl Recovery {
-    /// Returns the number of spans that it stores.
-    pub fn size(&self) -> usize {
-        self.letters.len() + self.partitions.values().map(|it| 1 + it.skipped.len()).sum::<usize>()
     }
 }

@@ -25,6 +25,7 @@ pub mod control;
 mod kept_subscriptions;
 mod new_expression;
 mod payload_rules;
+pub mod recovery;
 mod spans;
 mod strictness;
 

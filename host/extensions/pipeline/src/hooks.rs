@@ -18,7 +18,7 @@ pub trait Hooks {
     /// The type by which the caller identifies an entry.
     type Tag;
 
-    /// Returns where an entry is stored. Without that, a [recovery](Pinned::skipped) skips none of its messages.
+    /// Returns where an entry is stored. Without that, a [recovery](Pinned::recovery) skips none of its messages.
     fn position(&self, _tag: &Self::Tag) -> Option<Position> {
         None
     }

@@ -215,14 +215,14 @@ impl<'a, H: Hooks> Job<'a, H> {
     /// Returns the messages of a task that a recovery does not skip, unless there are none.
     fn not_skipped(&self, chain: &Pinned, task: &EntryTask<H::Tag>) -> Option<Indexes> {
         let all = task.action.indexes();
-        let Some((skipped, position)) = chain.skipped().zip(self.hooks.position(&task.tag)) else {
+        let Some((recovery, position)) = chain.recovery().zip(self.hooks.position(&task.tag)) else {
             return Some(all.clone());
         };
-        if let Some(is_skipped) = skipped.has_whole(position) {
+        if let Some(is_skipped) = recovery.skips_arriving(position) {
             return (!is_skipped).then(|| all.clone());
         }
         let rest =
-            all.iter(task.messages).filter(|&index| !skipped.contains(MessagePosition { position, index }));
+            all.iter(task.messages).filter(|&index| !recovery.skips(MessagePosition { position, index }));
         Some(Indexes::Only(rest.collect())).filter(|rest| !rest.is_empty())
     }
 

@@ -426,6 +426,7 @@ impl Replica {
         let copy = Rest { describe: &|| Disk::describe(contents), write: &write, is_decided: true };
         let (bindings, controls) = (&contents.bindings, &contents.controls);
         let lister = contents.lister.as_ref();
+        self.committer.bindings().acknowledgements().begin_period(Some(contents.generation));
         let followed = self.committer.follow(Generation { classes, bindings, controls, lister, copy });
         if matches!(followed, Ok(()) | Err(FollowError::Unsaved(_))) {
             self.generations.set_applied(Arc::clone(contents));

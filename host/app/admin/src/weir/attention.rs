@@ -281,7 +281,7 @@ fn controls(admin: &Admin) -> Vec<Attention> {
                 || "a recovery has started".to_owned(),
                 |(passed, all)| format!("a recovery has passed {passed} of {all} entries"),
             );
-            items.push(Attention { at: Some(recovery.since), ..item(AttentionKind::Recovering, reason) });
+            items.push(Attention { at: Some(recovery.id), ..item(AttentionKind::Recovering, reason) });
         }
     }
     items

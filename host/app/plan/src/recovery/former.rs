@@ -190,7 +190,7 @@ impl<'a> History<'a> {
         // Those that were acknowledged before the mistake, or that a recovery was skipping.
         let acknowledged =
             then.filter(|it| !it.rewound.contains_key(name)).and_then(|it| it.acknowledged.get(name));
-        let older = self.instance.bindings.recovery(partition, name).filter(|it| it.since < since);
+        let older = self.instance.bindings.recovery(partition, name).filter(|it| it.id < since);
         let skipped = older.as_ref().and_then(|it| it.partitions.get(partition)).map(|it| &it.skipped);
         let unseen = acknowledged.into_iter().chain(skipped).fold(Spans::default(), |all, it| all.union(it));
         let mut period = Period {

@@ -14,7 +14,8 @@ use proptest::test_runner::RngSeed;
 use weir_filter::OnFailure;
 use weir_types::{MessagePosition, Position, SeekTo};
 
-use weir_filter::control::{Control, Pause, Recovery, Stretch, subscriber};
+use weir_filter::control::{Control, Pause, subscriber};
+use weir_filter::recovery::{PartitionRecovery, Phase, RunningRecovery};
 use weir_filter::{Spans, Target};
 use weir_pipeline::{Fill, PartialBatches, ResumePoint};
 
@@ -437,13 +438,14 @@ impl World {
             is_done && bits >> (index % 8) & 1 == 1
         });
         let spans = Spans::of_messages(skipped.values().map(|(position, index)| (*position, Some(*index))));
-        let stretch = Stretch { start: Position::MIN, end: Position::MAX, skipped: spans, expired: 0 };
+        let stretch = PartitionRecovery::new(Position::MIN, Position::MAX, spans);
         let partitions = [(self.topic.name().clone(), stretch)].into();
-        let mut recovery = Recovery { since: 0, is_rewound: false, partitions, letters: Spans::default() };
+        let mut recovery =
+            RunningRecovery { phase: Phase::Moving, ..RunningRecovery::delivering(0, partitions) };
         self.control.recovery = Some(Arc::new(recovery.clone()));
         self.store_control();
         self.topic.seek("s", SeekTo::Earliest).await.unwrap();
-        recovery.is_rewound = true;
+        recovery.phase = Phase::Delivering;
         self.control.recovery = Some(Arc::new(recovery));
         self.store_control();
         self.completed = skipped.into_keys().collect();

@@ -10,7 +10,8 @@ use weir_types::TopicName;
 use super::{BindingMap, Bindings};
 use crate::binding::Target;
 use crate::chain::PauseReason;
-use crate::control::{Control, Recovery, Subscriber, subscriber};
+use crate::control::{Control, Subscriber, subscriber};
+use crate::recovery::RunningRecovery;
 
 /// Removes a topic or partition from a subscription's recovery on all instances, or says why it cannot.
 pub type RecoveryEnder =
@@ -43,6 +44,13 @@ impl Bindings {
         let mut controls = BTreeMap::from_iter(controls);
         controls.retain(|_, control| !control.is_empty());
         let (_guard, current) = (self.write_lock.lock(), self.table.load());
+        // A recovery that is unchanged keeps what this instance has seen of it.
+        for (subscriber, control) in &mut controls {
+            if let Some(known) = current.controls.get(subscriber).filter(|it| it.recovery == control.recovery)
+            {
+                control.recovery.clone_from(&known.recovery);
+            }
+        }
         if *current.controls != controls {
             self.publish(BindingMap { controls: Arc::new(controls), ..BindingMap::clone(&current) });
         }
@@ -56,7 +64,7 @@ impl Bindings {
     }
 
     /// Returns the recovery of a subscription, if it includes this partition, or any partition of this topic.
-    pub fn recovery(&self, topic: &TopicName, subscription: &str) -> Option<Arc<Recovery>> {
+    pub fn recovery(&self, topic: &TopicName, subscription: &str) -> Option<Arc<RunningRecovery>> {
         let recovery = self.control(subscriber(topic, subscription)).recovery;
         recovery.filter(|it| topic.partition().is_none() || it.partitions.contains_key(topic))
     }

@@ -24,7 +24,7 @@ use crate::binding::{OnFailure, Sees};
 use crate::breaker::{RecentResults, SharedBreaker};
 use crate::call::RowResult;
 use crate::footprint::Footprint;
-use crate::spans::Spans;
+use crate::recovery::PartitionRecovery;
 
 /// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
 /// versions read. A version that is replaced in the meantime still finishes the batch.
@@ -144,10 +144,9 @@ impl Pinned {
         self.resolved.obstacle.as_ref()
     }
 
-    /// Returns the messages that a recovery skips, before any filter sees them.
-    pub fn skipped(&self) -> Option<&Spans> {
-        let recovery = self.chain.recovery.as_ref()?;
-        Some(&recovery.partitions.get(self.chain.source.topic()?)?.skipped)
+    /// Returns the partition's recovery, which skips messages before any filter sees them.
+    pub fn recovery(&self) -> Option<&PartitionRecovery> {
+        self.chain.recovery.as_ref()?.partitions.get(self.chain.source.topic()?)
     }
 
     /// Returns a native library that this chain calls, unless `other` calls it with the same configuration and tables.

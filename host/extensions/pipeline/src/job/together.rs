@@ -22,7 +22,7 @@ impl<H: Hooks<Tag: Clone>> Job<'_, H> {
     pub fn run_together(mut self, chain: &Pinned, run: &Run<H::Tag>) -> Option<BatchResult<H::Tag>> {
         if run.tags.len() > Run::<H::Tag>::MAX_ENTRIES
             || run.common.pads_whole_batch
-            || chain.skipped().is_some()
+            || chain.recovery().is_some()
         {
             return None;
         }

@@ -14,7 +14,8 @@ use std::time::{Duration, Instant, SystemTime};
 use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
 use weir_auth::Announcer;
-use weir_filter::control::{Control, Recovery, Stretch, subscriber};
+use weir_filter::control::{Control, subscriber};
+use weir_filter::recovery::{PartitionRecovery, Phase, RunningRecovery as Recovery};
 use weir_filter::{Bindings, Spans};
 use weir_inspect::Positions;
 use weir_model::{AuditRecord, timestamp};
@@ -57,13 +58,12 @@ impl Found {
             }
             let start =
                 now.next_from(missed.start().unwrap_or(Position::MAX).min(now.backlogs[&self.subscription]));
-            let expired = earlier.as_ref().map_or(0, |it| it.expired);
             let end = acknowledged.end().max(missed.end()).max(earlier.map(|it| it.end)).unwrap_or(start);
             let skipped = acknowledged.intersection(&Spans::of_entries(start, end)).without(missed);
-            partitions.insert(partition.clone(), Stretch { start, end, skipped, expired });
+            partitions.insert(partition.clone(), PartitionRecovery::new(start, end, skipped));
         }
         let letters = earlier.map(|it| it.letters.clone()).unwrap_or_default();
-        Recovery { since, is_rewound: false, partitions, letters }
+        Recovery { id: since, phase: Phase::Moving, driver: None, partitions, letters }
     }
 
     /// Reads the cursors until they stand still.
@@ -116,14 +116,11 @@ impl Found {
         let mut recovery = self.recovery(since, earlier);
         let mut may_arrive = !self.keeps_letters && started.risk.is_none();
         for partition in &partitions {
-            if admin.bindings.recovery(partition, name).is_none_or(|it| it.since != since) {
+            if admin.bindings.recovery(partition, name).is_none_or(|it| it.id != since) {
                 return Err(ApiError::conflict("a seek or another rewind has ended the recovery"));
             }
             let stretch = recovery.partitions.get_mut(partition).expect("it has each partition with misses");
             if let Some(gateway) = admin.backend().gateway() {
-                if earlier.is_none_or(|it| !it.partitions.contains_key(partition)) {
-                    stretch.expired = gateway.expired(partition, name).await?;
-                }
                 if let Some(risk) = gateway.eviction_risk(partition).await? {
                     (started.risk, may_arrive) = (Some(risk), false);
                 }
@@ -233,7 +230,7 @@ pub(super) async fn start(access: &Access, all: Vec<Found>, may_repeat_all: bool
             .map(|(key, recovery)| released(state.control(key.clone()), since, recovery.as_ref()));
         let is_taken = |(key, recovery): &(_, Option<Recovery>)| {
             let stored = state.control(Clone::clone(key)).recovery;
-            recovery.is_some() && stored.is_none_or(|it| it.since != since)
+            recovery.is_some() && stored.is_none_or(|it| it.id != since)
         };
         Ok((controls.collect(), Vec::from_iter(recoveries.iter().map(is_taken)), ()))
     };
@@ -272,7 +269,7 @@ async fn hold(
             if found.missed.is_empty() {
                 return Ok(earlier);
             }
-            if earlier.as_ref().is_some_and(|it| !it.is_rewound) {
+            if earlier.as_ref().is_some_and(|it| it.holds_delivery()) {
                 return Err(ApiError::conflict(
                     "another recovery of the subscription is starting; try again",
                 ));
@@ -306,9 +303,9 @@ async fn hold(
 /// Returns a control whose recovery no longer holds delivery, if that is still the one from `since`. A seek may have taken
 /// partitions out of it.
 pub(super) fn released(control: Control, since: u64, newer: Option<&Recovery>) -> Control {
-    let Some(stored) = control.recovery.as_deref().filter(|it| it.since == since && !it.is_rewound) else {
+    let Some(stored) = control.recovery.as_deref().filter(|it| it.id == since && it.holds_delivery()) else {
         return control;
     };
     let recovery = newer.filter(|it| it.partitions.keys().eq(stored.partitions.keys())).unwrap_or(stored);
-    Control { recovery: Some(Arc::new(Recovery { is_rewound: true, ..recovery.clone() })), ..control }
+    Control { recovery: Some(Arc::new(Recovery { phase: Phase::Delivering, ..recovery.clone() })), ..control }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tracing::{info, warn};
-use weir_filter::control::{Control, Recovery, Subscriber, subscriber};
+use weir_filter::control::{Control, Subscriber, subscriber};
+use weir_filter::recovery::RunningRecovery as Recovery;
 use weir_filter::{Bindings, RecoveryEnder, Spans, Target};
 use weir_inspect::ToolError;
 use weir_model::timestamp;
@@ -112,8 +113,8 @@ async fn take_over(admin: &Admin, key: Subscriber, since: u64) -> ApiResult<Opti
     let now = timestamp(SystemTime::now());
     let edit = move |state: &Bindings| {
         let mut control = state.control(key.clone());
-        let stored = control.recovery.as_mut().filter(|it| it.since == since && !it.is_rewound);
-        let taken_at = stored.map(|it| Arc::make_mut(it).since = now).map(|()| now);
+        let stored = control.recovery.as_mut().filter(|it| it.id == since && it.holds_delivery());
+        let taken_at = stored.map(|it| Arc::make_mut(it).id = now).map(|()| now);
         Ok((vec![control], taken_at, ()))
     };
     admin.refresh().await?;
@@ -127,9 +128,10 @@ async fn check(
     name: &String,
     recovery: &Recovery,
 ) -> ApiResult<Option<(u64, u64)>> {
-    let is_abandoned = !recovery.is_rewound && timestamp(SystemTime::now() - START_TIMEOUT) > recovery.since;
+    let is_abandoned =
+        recovery.holds_delivery() && timestamp(SystemTime::now() - START_TIMEOUT) > recovery.id;
     let taken_at =
-        if is_abandoned { take_over(admin, subscriber(topic, name), recovery.since).await? } else { None };
+        if is_abandoned { take_over(admin, subscriber(topic, name), recovery.id).await? } else { None };
     let (mut left, mut total, mut has_skipped) = (0, 0, false);
     for (partition, stretch) in &recovery.partitions {
         let now = match positions(admin, partition, name).await {
@@ -142,7 +144,7 @@ async fn check(
         if taken_at.is_some() {
             move_back(admin, partition, name, stretch.start).await?;
         }
-        let cursor = if recovery.is_rewound { now.backlogs[name] } else { stretch.start };
+        let cursor = if !recovery.holds_delivery() { now.backlogs[name] } else { stretch.start };
         left += now.count(cursor, stretch.end);
         total += now.count(stretch.start.min(cursor), stretch.end);
     }
@@ -152,15 +154,14 @@ async fn check(
             move |state: &Bindings| Ok((vec![released(state.control(key.clone()), since, None)], (), ()));
         change_controls(admin, release).await?;
     }
-    if left > 0 || !recovery.is_rewound {
+    if left > 0 || recovery.holds_delivery() {
         return Ok(Some((total - left, total)));
     }
     if let Some(gateway) = admin.backend().gateway().filter(|_| !has_skipped && !recovery.letters.is_empty())
     {
-        for (partition, stretch) in &recovery.partitions {
+        for partition in recovery.partitions.keys() {
             // A message TTL and a backlog quota also move the cursor.
-            has_skipped |= gateway.expired(partition, name).await? != stretch.expired
-                || gateway.eviction_risk(partition).await?.is_some();
+            has_skipped |= gateway.eviction_risk(partition).await?.is_some();
         }
         if has_skipped {
             warn!(%topic, subscription = name, "released messages stay in quarantine, because the broker may have skipped them");

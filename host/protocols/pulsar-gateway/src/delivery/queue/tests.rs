@@ -106,18 +106,12 @@ impl Pipeline {
 
     /// Starts a recovery that skips these messages, or ends it.
     fn skip(&mut self, skipped: weir_filter::Spans) {
-        use weir_filter::control::{Control, Recovery, Stretch, subscriber};
+        use weir_filter::control::{Control, subscriber};
+        use weir_filter::recovery::{PartitionRecovery, RunningRecovery};
         let topic = &self.context.topic;
         let recovery = (!skipped.is_empty()).then(|| {
-            let partitions =
-                [(topic.clone(), Stretch { start: Position::MIN, end: Position::MAX, skipped, expired: 0 })]
-                    .into();
-            Arc::new(Recovery {
-                since: 0,
-                is_rewound: true,
-                partitions,
-                letters: weir_filter::Spans::default(),
-            })
+            let partition = PartitionRecovery::new(Position::MIN, Position::MAX, skipped);
+            Arc::new(RunningRecovery::delivering(0, [(topic.clone(), partition)].into()))
         });
         self.bindings.replace_controls([Control {
             subscriber: subscriber(topic, "s"),
