@@ -145,8 +145,7 @@ void weir_write_fields(FILE *out) {
         fputs(slot > 0 ? "," : "", out);
         if (field.kind <= WEIR_PAYLOAD_VALUE) {
             write_string(out, "{\"payload\":", field.name);
-            // A host without paths quotes the field in its refusal.
-            fprintf(out, ",\"as\":\"%s\",\"field\":\"payload paths, which need weir 3.0\"}", kind);
+            fprintf(out, ",\"as\":\"%s\"}", kind);
             continue;
         }
         write_string(out, "{", field.name ? kind : "field");

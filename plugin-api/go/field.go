@@ -110,9 +110,5 @@ func (f Field) declaration() map[string]string {
 	if f.kind.as != "" {
 		declaration["as"] = f.kind.as
 	}
-	if f.kind.key == pathKey {
-		// A host without paths quotes this in its refusal.
-		declaration[fixedKey] = "payload paths, which need weir 3.0"
-	}
 	return declaration
 }

@@ -87,13 +87,6 @@ pub(crate) enum Named {
     PayloadValue,
 }
 
-/// The JSON text that follows a path. A host without paths quotes the `field` in its refusal.
-macro_rules! path_end {
-    ($kind:literal) => {
-        concat!(r#","as":""#, $kind, r#"","field":"payload paths, which need weir 3.0"}"#)
-    };
-}
-
 impl Named {
     /// Returns the name under which an author declares this kind, for error messages.
     pub(crate) const fn declared_as(self) -> &'static str {
@@ -117,11 +110,11 @@ impl Named {
             Self::Number => ("property", r#","as":"i64"}"#),
             Self::SubscriptionProperty => ("subscription-property", "}"),
             Self::ConsumerProperty => ("consumer-property", "}"),
-            Self::PayloadText => ("payload", path_end!("text")),
-            Self::PayloadNumber => ("payload", path_end!("i64")),
-            Self::PayloadFloat => ("payload", path_end!("f64")),
-            Self::PayloadBool => ("payload", path_end!("bool")),
-            Self::PayloadValue => ("payload", path_end!("json")),
+            Self::PayloadText => ("payload", r#","as":"text"}"#),
+            Self::PayloadNumber => ("payload", r#","as":"i64"}"#),
+            Self::PayloadFloat => ("payload", r#","as":"f64"}"#),
+            Self::PayloadBool => ("payload", r#","as":"bool"}"#),
+            Self::PayloadValue => ("payload", r#","as":"json"}"#),
         }
     }
 }

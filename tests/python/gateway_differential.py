@@ -101,7 +101,6 @@ parser.add_argument("--gateway-only", action="store_true", help="leave out the e
 parser.add_argument("--older-go", action="store_true", help="use the Go client of `make older-go`")
 parser.add_argument("--seed", type=int, default=1)
 parser.add_argument("--jobs", type=int, default=4, help="the number of scenarios that run at once")
-parser.add_argument("--stateless", action="store_true", help="the gateway of --previous has no gateway.state")
 parser.add_argument("--previous", help="an earlier release, which runs until a scenario restarts weir")
 try:
     is_passed = main(parser.parse_args())

@@ -71,8 +71,7 @@ def _report(error: BaseException) -> str:
 
 def _declaration(slot: Slot) -> dict[str, str]:
     if path_type := PATH_TYPES.get(slot.group):
-        # A host without paths quotes the field in its refusal.
-        return {"payload": slot.name, "as": path_type, "field": "payload paths, which need weir 3.0"}
+        return {"payload": slot.name, "as": path_type}
     return {
         "properties": {"property": slot.name},
         "numbers": {"property": slot.name, "as": "i64"},

@@ -44,15 +44,15 @@ class Redact:
 
 @dataclasses.dataclass(frozen=True)
 class Select:
-    label: str | None
+    label: str
     below: int
     name = SELECT
 
     def config(self) -> dict:
-        return {"expression": (f"label = '{self.label}' AND " if self.label else "") + f"n < {self.below}"}
+        return {"expression": f"label = '{self.label}' AND n < {self.below}"}
 
     def __call__(self, properties: Properties) -> Properties | None:
-        return properties if self.label in (None, properties["label"]) and int(properties["n"]) < self.below else None
+        return properties if self.label == properties["label"] and int(properties["n"]) < self.below else None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -101,17 +101,15 @@ def outcome(state: State, subscription: str, kind: int) -> Properties | None:
     return run(state, state["first"] + state["second"] + ordinary + stated, kind)
 
 
-def draw(rng: random.Random, label: str, reads_label: bool) -> State:
-    wanted = label if reads_label else None
-
+def draw(rng: random.Random, label: str) -> State:
     def filters(*counts: int) -> tuple:
-        choices = [SELECT, SELECT, LATE, SWAP, Select(wanted, rng.randint(8, KINDS)), Late(rng.randrange(4))]
+        choices = [SELECT, SELECT, LATE, SWAP, Select(label, rng.randint(8, KINDS)), Late(rng.randrange(4))]
         return tuple(rng.sample(choices, rng.choice(counts)))
 
     one, other = rng.sample(SECRETS, 2)
     return {
         REDACT: Redact(label, one),
-        SELECT: Select(wanted, rng.randint(8, KINDS)),
+        SELECT: Select(label, rng.randint(8, KINDS)),
         LATE: Late(rng.randrange(4)),
         SWAP: Swap(rng.choice(["even", "odd"])),
         "first": rng.choices([(REDACT,), (Redact(label, one),), ()], [8, 2, 1])[0],
@@ -121,11 +119,11 @@ def draw(rng: random.Random, label: str, reads_label: bool) -> State:
     }
 
 
-def states(rng: random.Random, reads_label: bool) -> Iterator[State]:
-    state = draw(rng, LABELS[0], reads_label)
+def states(rng: random.Random) -> Iterator[State]:
+    state = draw(rng, LABELS[0])
     while True:
         yield state
         # A change of a required binding disconnects the consumers, and they could miss a short mixture.
         kept = rng.choice([(), (), BINDINGS[:2], BINDINGS[:2], BINDINGS])
         label = LABELS[1 - LABELS.index(state[REDACT].label)]
-        state = draw(rng, label, reads_label) | {key: state[key] for key in kept}
+        state = draw(rng, label) | {key: state[key] for key in kept}

@@ -25,8 +25,7 @@ def toml(value: object) -> str:
 class Operator:
     """Manages the bindings of all topics in one namespace."""
 
-    def __init__(self, guests: pathlib.Path, namespace: str, sees_output: bool) -> None:
-        self.sees = {"sees": "output"} if sees_output else {}
+    def __init__(self, guests: pathlib.Path, namespace: str) -> None:
         self.guests, self.pattern = guests, f"persistent://{namespace}/orders-[0-9]"
 
     def artifact(self, state: State) -> pathlib.Path:
@@ -40,7 +39,7 @@ class Operator:
         steps = [
             {"class": it} if isinstance(it, str) else {"class": it.name, "config": it.config()} for it in state[key]
         ]
-        return {"pattern": self.pattern, **self.selector(key), **self.sees, "filters": steps}
+        return {"pattern": self.pattern, **self.selector(key), "sees": "output", "filters": steps}
 
     def bindings(self, state: State) -> list[dict]:
         return [self.binding(state, key) for key in BINDINGS if state[key]]

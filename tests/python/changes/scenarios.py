@@ -8,6 +8,7 @@ import signal
 from servers import StepError, Weir, until
 
 from .model import KINDS, REDACT, SELECT, SUBSCRIPTIONS, SWAP, Late, Select, outcome
+from .operator import check
 from .stage import Stage
 from .trials import trials
 
@@ -131,20 +132,44 @@ def race(stage: Stage) -> None:
 
 
 def roll(stage: Stage) -> None:
-    """Restarts one gateway after the other. With `--previous`, that is an upgrade."""
+    """Restarts one gateway after the other. With `--previous`, that is an upgrade, and a return follows."""
     weirs = two_gateways(stage, stage.arguments.previous)
+    roll_out(stage, weirs, stage.arguments.weir)
+    if stage.arguments.previous:
+        roll_out(stage, weirs, stage.arguments.previous)
+
+
+def roll_out(stage: Stage, weirs: list[Weir], binary: str) -> None:
     for weir in weirs:
         with stage.moving_to(stage.state):
             weir.stop(signal.SIGTERM)
-            weir.start(stage.arguments.weir)
+            weir.start(binary)
         if stage.arguments.previous and weir is weirs[0]:
             command_by_command(stage, weirs, is_previewed=False)
             mixed = stage.state | {SELECT: Select(stage.state[SELECT].label, KINDS + 1), "topic": (SELECT, Late(5))}
             with stage.moving_to(mixed):
                 stage.operator.apply(weir, mixed)
+            for pausing, resuming in itertools.permutations(weirs):
+                change_during_a_pause(stage, pausing, resuming)
     new = next(stage.states)
     with stage.moving_to(new):
         stage.operator.apply(weirs[0], new)
+
+
+def change_during_a_pause(stage: Stage, pausing: Weir, resuming: Weir) -> None:
+    """Only the state after a pause evaluates the messages that were published during it."""
+    new = next(stage.states)
+    subscriptions = [(traffic.topic, name) for traffic in stage.traffic for name in SUBSCRIPTIONS]
+    for topic, name in subscriptions:
+        check(stage.operator.cli(pausing, "subscription", "pause", topic, "-s", name))
+    for traffic in stage.traffic:
+        for _ in range(KINDS):
+            traffic.send([new])
+        traffic.producer.flush()
+    stage.operator.apply(resuming, new)
+    for topic, name in subscriptions:
+        check(stage.operator.cli(resuming, "subscription", "resume", topic, "-s", name))
+    stage.settle(new)
 
 
 EMBEDDED = [commands, apply, reload, follow, redelivery, trials]

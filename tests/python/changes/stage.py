@@ -19,12 +19,10 @@ class Stage(contextlib.ExitStack):
         super().__init__()
         self.arguments, self.cluster = arguments, cluster
         self.rng = random.Random(f"{scenario} {seed}")
-        # A filter that reads a redacted value must say so, which the previous release does not understand.
-        self.reads_label = not arguments.previous
-        self.states = states(self.rng, self.reads_label)
+        self.states = states(self.rng)
         self.state = next(self.states)
         self.namespace = self.enter_context(cluster.namespace("changes")) if cluster else "public/default"
-        self.operator = Operator(arguments.target.resolve() / "guests", self.namespace, self.reads_label)
+        self.operator = Operator(arguments.target.resolve() / "guests", self.namespace)
         self.store = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.weirs: list[Weir] = []
         self.traffic: list[Traffic] = []
@@ -51,8 +49,7 @@ class Stage(contextlib.ExitStack):
                 weir.call("POST", f"/admin/v2/namespaces/{self.namespace}/retention", retention)
         first = self.rng.randrange(2)
         for index, weir in enumerate(weirs, first):
-            topic, prefix = f"{self.namespace}/orders-{index}", "output:" if self.reads_label else ""
-            traffic = Traffic(self.cluster or weir, weir, topic, index % 2 == 1, prefix)
+            traffic = Traffic(self.cluster or weir, weir, f"{self.namespace}/orders-{index}", index % 2 == 1)
             self.callback(traffic.producer.close)
             self.traffic.append(traffic)
         self.settle(self.state)

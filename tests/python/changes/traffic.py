@@ -19,7 +19,7 @@ INTERVAL_SECONDS = 0.001
 class Traffic:
     """One topic in `broker`, with a consumer of each subscription at `weir`."""
 
-    def __init__(self, broker: Server, weir: Weir, topic: str, is_batched: bool, prefix: str) -> None:
+    def __init__(self, broker: Server, weir: Weir, topic: str, is_batched: bool) -> None:
         self.broker, self.weir, self.topic = broker, weir, topic
         # For each message, the states that may evaluate it.
         self.allowed: list[list[State]] = []
@@ -44,7 +44,7 @@ class Traffic:
             weir.client.subscribe(
                 topic,
                 name,
-                properties={"weir.filter": prefix + stated} if name == "stated" else None,
+                properties={"weir.filter": f"output:{stated}"} if name == "stated" else None,
                 message_listener=functools.partial(self.receive, name),
             )
             for name, stated in SUBSCRIPTIONS.items()

@@ -7,7 +7,7 @@ import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from servers import Relay, Weir, create_state
+from servers import Relay, Weir
 
 
 class Stage(contextlib.ExitStack):
@@ -18,14 +18,10 @@ class Stage(contextlib.ExitStack):
         self.arguments, self.drivers, self.namespace, self.scenario = arguments, drivers, namespace, scenario
         self.admin_relay, self.arrivals = Relay(cluster.admin), queue.SimpleQueue()
         state = self.enter_context(tempfile.TemporaryDirectory(prefix="weir-state-"))
-        first_state = "" if self.arguments.stateless else state
         self.servers = {
             "pulsar": cluster,
-            "gateway": self.start(cluster.gateway_settings(first_state, self.admin_relay.address)),
+            "gateway": self.start(cluster.gateway_settings(state, self.admin_relay.address)),
         }
-        if self.arguments.stateless:
-            self.servers["gateway"].settings.append(f"gateway.state={state}")
-            create_state(self.arguments.weir, [f"gateway.state={state}"])
         if scenario.runs_embedded:
             # The cluster's limit, so that the same messages are chunked.
             self.servers["embedded"] = self.start(["limits.max-message-size=64KiB"])

@@ -1,5 +1,5 @@
 //! Compatibility with the releases: the data directories, shared state and configurations of all, and the flags, routes
-//! and metric names that 2.0.0 documents.
+//! and metric names that the last one documents.
 //!
 //! The files in `tests/released` were written by those releases and must not change.
 
@@ -21,8 +21,9 @@ use weir_tests::weir::{Home, Weir};
 
 use crate::extensions::instances::run;
 
-pub(crate) const RELEASES: [&str; 9] = [
+pub(crate) const RELEASES: [&str; 10] = [
     "2254e70", "33351de", "5917f951", "b5f3e8a4", "26afaa38", "dc3247b6", "1289794e", "5e0be660", "c22b522e",
+    "57cc1bf9",
 ];
 
 /// RocketMQ's request codes.
@@ -181,6 +182,9 @@ pub(crate) fn check_shared_state(release: &str, home: Home, client: &PulsarClien
         if is_at_least("b5f3e8a4") {
             recorded.extend(["table.put", "table.put", "binding.set", "binding.set"]);
         }
+        if is_at_least("57cc1bf9") {
+            recorded.extend(["binding.set", "binding.set", "subscription.pause"]);
+        }
         assert_eq!(actions(), recorded);
         // Any difference would fail the command.
         run(&weir, &format!("diff --prune {}", weir.home().directory().join("manifest").display())).unwrap();
@@ -200,10 +204,32 @@ pub(crate) fn check_shared_state(release: &str, home: Home, client: &PulsarClien
         run(&weir, "table rollback wanted").unwrap();
         check("listed-after", &[4, 5], only_n);
     }
+    if is_at_least("57cc1bf9") {
+        check_original_is_seen(&weir, client, &format!("seen-{release}-{}", std::process::id()));
+        check_pause_holds(&weir, client);
+    }
     check("large", &[8, 9], whole);
     check("even-before", &[0, 2, 4, 6, 8], whole);
     run(&weir, "extension rollback demo.Swap").unwrap();
     check("even-after", &[1, 3, 5, 7, 9], whole);
+}
+
+/// Checks that the filter of a topic reads the field `rank`, which its consumers do not get.
+fn check_original_is_seen(weir: &Weir, client: &PulsarClient, topic: &str) {
+    let message = |rank: u32| json!({ "payload": json!({ "n": rank, "rank": rank }).to_string() });
+    (client.produce)(weir, topic, &[0, 1, 2, 3, 0].map(message));
+    let received = (client.consume)(weir, topic, "seen", 3);
+    let received = Vec::from_iter(received.iter().map(|payload| payload.parse::<Value>().unwrap()));
+    assert_eq!(received, [0, 1, 0].map(|n| json!({ "n": n })), "{topic}");
+}
+
+/// Checks that the subscription `s` of the topic `held` is paused until it is resumed.
+fn check_pause_holds(weir: &Weir, client: &PulsarClient) {
+    let status = run(weir, "gateway status").unwrap();
+    assert!(status.contains("subscription s of persistent://public/default/held is paused"), "{status}");
+    run(weir, "subscription resume held -s s").unwrap();
+    (client.produce)(weir, "held", &[json!({ "payload": "resumed" })]);
+    assert_eq!((client.consume)(weir, "held", "s", 1), ["resumed"]);
 }
 
 /// Asserts that `now` contains every value of `released`.
@@ -266,8 +292,10 @@ fn documented_flags_routes_and_metrics_still_exist() {
 
 fn check_names(weir: &Weir) {
     let mut helps = BTreeMap::new();
-    let surface: BTreeMap<String, Vec<String>> =
-        serde_json::from_slice(&std::fs::read(released("c22b522e", "surface.json")).unwrap()).unwrap();
+    let surface: BTreeMap<String, Vec<String>> = serde_json::from_slice(
+        &std::fs::read(released(RELEASES[RELEASES.len() - 1], "surface.json")).unwrap(),
+    )
+    .unwrap();
     for flag in &surface["flags"] {
         let (command, name) = flag.rsplit_once(' ').unwrap_or(("", flag));
         let arguments: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();

@@ -12,7 +12,6 @@ use weir_client::admin::model::{
     Binding, BindingPreview, Extension, Filter as FilterSpec, Overrides, PreviewFailure, VerdictCounts,
 };
 use weir_text::{ShellCommand, nearest};
-use weir_types::ClassName;
 
 pub(super) use self::describe::{describe_audience, describe_filters, describe_scope, unbind_hint};
 use self::describe::{describe_id, print, selectors, with_selectors};
@@ -183,9 +182,7 @@ impl Filter {
         match self {
             Self::List => {
                 let bindings = admin.bindings().await?;
-                output::result(global.output, &bindings, |bindings| print(bindings))?;
-                preview::advise(&Vec::from_iter(bindings.iter().filter_map(changed_comparison)));
-                Ok(())
+                output::result(global.output, &bindings, |bindings| print(bindings))
             }
             Self::History(which) => history::list(global, &which.binding()).await,
             Self::Rollback { which, to, recover } => {
@@ -383,18 +380,6 @@ fn print_preview(BindingPreview { counts, filters, .. }: &BindingPreview, on_fai
             output::paragraph(&format!("{} fails on {messages}, such as {id}: {reason}", filter.class));
         }
     }
-}
-
-/// Describes a binding whose comparison of `topic` 2.0.0 may decide in another way.
-fn changed_comparison(binding: &Binding) -> Option<String> {
-    let is_changed = |filter: &FilterSpec| match filter {
-        FilterSpec::Class(_) => false,
-        FilterSpec::Configured { class, config } => ClassName::new(class)
-            .is_ok_and(|class| weir_filter::changed_topic_comparison(&class, config.as_ref())),
-    };
-    (binding.group.is_none() && binding.filters.iter().any(is_changed)).then(|| {
-        format!("the binding of {} {}", describe_scope(binding), weir_filter::CHANGED_TOPIC_COMPARISON)
-    })
 }
 
 /// Returns the warning for a bound filter that is not registered.

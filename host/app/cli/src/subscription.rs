@@ -1,7 +1,7 @@
 //! `weir subscription`: commands that list, pause, move and delete subscriptions.
 
 use clap::{Args, Subcommand};
-use weir_client::admin::model::{Notice, SubscriptionDetails, SubscriptionSummary, timestamp};
+use weir_client::admin::model::{Notice, SubscriptionSummary, timestamp};
 
 use super::global_options::GlobalOptions;
 use super::output::{self, Table, confirm, or_dash};
@@ -153,10 +153,11 @@ fn moved_partitions(position: &str) -> Option<String> {
     (!numbers.is_empty()).then(|| format!("{noun} {}", numbers.join(", ")))
 }
 
-fn print(subscriptions: &[SubscriptionDetails]) {
+fn print(subscriptions: &[SubscriptionSummary]) {
     let mut table = Table::new(&["subscription", "type", "consumers", "backlog", "role", "filters"]);
-    for SubscriptionDetails { summary, role, .. } in subscriptions {
-        let SubscriptionSummary { name, kind, consumers, backlog, filters, consumer_filter, .. } = summary;
+    for SubscriptionSummary { name, kind, consumers, backlog, filters, consumer_filter, role, .. } in
+        subscriptions
+    {
         let filters: Vec<&str> = filters.iter().chain(consumer_filter).map(String::as_str).collect();
         table.row([
             name.clone(),
@@ -168,9 +169,7 @@ fn print(subscriptions: &[SubscriptionDetails]) {
         ]);
     }
     table.print();
-    for SubscriptionDetails { summary: SubscriptionSummary { name, paused, .. }, attention, .. } in
-        subscriptions
-    {
+    for SubscriptionSummary { name, paused, attention, .. } in subscriptions {
         if let Some(reason) =
             paused.as_ref().filter(|_| attention.iter().all(|notice| notice.kind != "paused"))
         {

@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 
-use super::model::SubscriptionDetails;
+use super::model::SubscriptionSummary;
 use super::{Admin, AdminError};
 
 const PATH: &[&str] = &["weir", "v1", "subscriptions"];
@@ -12,7 +12,7 @@ impl Admin {
     ///
     /// # Errors
     /// 404 if the topic does not exist. See [`AdminError`].
-    pub async fn subscriptions(&self, topic: &str) -> Result<Vec<SubscriptionDetails>, AdminError> {
+    pub async fn subscriptions(&self, topic: &str) -> Result<Vec<SubscriptionSummary>, AdminError> {
         self.fetch_json(self.call(Method::GET, PATH, &[("topic", topic)])).await
     }
 

@@ -54,4 +54,3 @@ pub use compile::{CelError, MAX_CEL_EXPRESSION};
 pub use filter::CelFilter;
 pub use lint::{Findings, check_paths};
 pub use reach::payload_reads;
-pub use topic::compared_full_name;

@@ -143,18 +143,6 @@ fn topic_equals_each_of_its_names_in_every_comparison() {
     ] {
         assert_eq!(accepts(expression, "persistent://a/b/orders-partition-1"), expected, "{expression}");
     }
-    for (expression, has_changed) in [
-        ("topic == 'orders' && true || (true ? topic in ['a'] : false)", false),
-        ("topic != 'persistent://a/b/c-partition-1' && topic != null && !topic.endsWith('/a')", false),
-        ("properties.topic != 'a' && ['x'].all(topic, topic != 'orders')", false),
-        ("topic != 'persistent://a/b/c'", true),
-        ("topic == 'orders' ? true : false", true),
-        ("!(topic in ['a'])", true),
-        ("topic == properties.target", true),
-        ("topic in table('topics')", true),
-    ] {
-        assert_eq!(crate::compared_full_name(expression), has_changed, "{expression}");
-    }
     // RocketMQ's names have no parts.
     assert!(accepts("topic == 'T'", "T") && !accepts("topic == 'T'", "T-partition-1"));
 }

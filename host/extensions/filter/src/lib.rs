@@ -78,7 +78,7 @@ pub use chain::{
 };
 pub use evaluate::{StepVerdict, Worker};
 pub use kept_subscriptions::{KeptSubscription, KeptSubscriptions};
-pub use new_expression::{CHANGED_TOPIC_COMPARISON, NewExpression, changed_topic_comparison};
+pub use new_expression::NewExpression;
 pub use pattern::{literal, pattern_covers};
 pub use payload_rules::{PayloadRule, PayloadRules};
 pub use redact::HashKey;

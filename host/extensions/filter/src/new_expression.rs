@@ -5,7 +5,6 @@ use weir_cel::CelFilter;
 use weir_schema::decode::Format;
 use weir_types::ClassName;
 
-use crate::binding::{Binding, Target};
 use crate::builtins::CEL;
 
 const CONVERTS_TIMESTAMP: &str = "int(timestamp) gives milliseconds in weir, and seconds in standard CEL; compare the \
@@ -62,24 +61,5 @@ impl NewExpression {
                 "{time:?} would be compared as text, in which offsets and fractions give the wrong order; write timestamp({time:?})"
             ))
         })
-    }
-}
-
-/// Says what a [changed comparison](changed_topic_comparison) means, after the place that has it.
-pub const CHANGED_TOPIC_COMPARISON: &str = "compares topic, which equals its full name, its short name and its name \
-                                            without the partition; 2.0.0 compares only the full name there";
-
-/// Returns whether a configuration has a comparison of `topic` that 2.0.0 may decide in another way. Blocks briefly.
-pub fn changed_topic_comparison(class: &ClassName, config: Option<&Value>) -> bool {
-    let is_valid = |text| CelFilter::new(text, |_| {}).is_ok();
-    expression(class, config)
-        .is_some_and(|text| text.contains("topic") && is_valid(text) && weir_cel::compared_full_name(text))
-}
-
-impl Binding {
-    /// Returns whether a filter has a [changed comparison](changed_topic_comparison). RocketMQ's topics have one name.
-    pub fn has_changed_topic_comparison(&self) -> bool {
-        !matches!(self.target, Target::Group(_))
-            && self.filters.iter().any(|it| changed_topic_comparison(&it.class, it.config.as_ref()))
     }
 }

@@ -15,7 +15,7 @@ use crate::info::{PreviousVersion, RolledBackVersion};
 use crate::outline::{Outline, revision};
 use crate::substitute::mark::{Baseline, Substitution};
 
-/// The `host` of every rollback record. 2.0.0 cannot parse a record without it.
+/// The `host` of every rollback record. The previous release cannot parse a record without it.
 pub(crate) const RELEASED_HOST: &str = "0.1.0";
 
 /// Maximum number of further configurations in a rollback record.
@@ -52,8 +52,7 @@ pub(crate) struct VersionRecord {
     /// by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Arc<str>>,
-    /// The [digest of its source](crate::source_digest), if weir has built it. An earlier release drops this, which
-    /// costs another build.
+    /// The [digest of its source](crate::source_digest), if weir has built it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_digest: Option<String>,
     /// Set for a previous version.
@@ -94,18 +93,17 @@ pub(crate) struct RollbackRecord {
     /// Whether instances share this record. Its stored name comes from records that were only shared for uploads.
     #[serde(rename = "uploaded", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
-    /// Whether the version came from the plugin directory, where other instances may still have it. A release up to
-    /// 1.0.0 drops this.
+    /// Whether the version came from the plugin directory, where other instances may still have it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub from_file: bool,
     /// The digest of the version that took its place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<String>,
     /// The digests of the configurations that count as `config`, because only a rollback has led from that to them.
-    /// Newest first. A release up to 1.0.0 drops them, after which such an upload gets only a warning.
+    /// Newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub same_configs: Vec<String>,
-    /// The [digest of its source](crate::source_digest), by which other builds are refused too. 2.0.0 drops this.
+    /// The [digest of its source](crate::source_digest), by which other builds are refused too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_digest: Option<String>,
 }

@@ -70,10 +70,8 @@ impl Directories {
     }
 
     /// Gives the store the objects that it lacks, unless this instance has done so and has used the store since.
-    ///
-    /// # Errors
-    /// Fails if the store or a directory does. It can be repeated.
-    pub fn adopt(&self, store: &Bucket) -> io::Result<()> {
+    /// It can be repeated after a failure.
+    pub(crate) fn adopt(&self, store: &Bucket) -> io::Result<()> {
         self.forget_abandoned_state()?;
         let (has_joined, marker) = (disk::has_joined(&self.state)?, self.state.join(ADOPTED));
         let mut files = Files::new();

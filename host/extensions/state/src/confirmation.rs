@@ -47,12 +47,9 @@ impl Needed {
     }
 
     fn progress(&self, peer: &Peer, generation: u64) -> Progress {
-        let has_failed = |details: &Details| {
-            self.is_lacking(details) || (peer.is_earlier() && details.failed_generation >= Some(generation))
-        };
         match &peer.details {
             _ if peer.lacks(generation) => Progress::Pending,
-            Some(details) if has_failed(details) => Progress::Failed,
+            Some(details) if self.is_lacking(details) => Progress::Failed,
             _ => Progress::Active,
         }
     }

@@ -160,7 +160,7 @@ impl SharedState {
     pub async fn instances(&self) -> Vec<GatewayInstance> {
         let others = timeout(NOTICES_TIMEOUT, blocking(&self.0, Replica::survey)).await;
         let mut own = self.instance();
-        own.set_answering();
+        own.is_answering = true;
         let mut all = match others.map_err(io::Error::from).flatten() {
             Ok(peers) => peers.iter().map(Peer::status).collect(),
             Err(error) => {
@@ -177,6 +177,16 @@ impl SharedState {
         all.push(own);
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
+    }
+
+    /// Returns the name of an instance of an earlier release that may be filtering. That includes an unreachable one, unless its
+    /// `gateway.state-max-outage` has passed. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the reports of the instances cannot be read.
+    pub fn earlier_instance(&self) -> io::Result<Option<String>> {
+        let earlier = self.0.instances.serving()?.into_iter().find(Peer::is_earlier);
+        Ok(earlier.map(|peer| peer.instance.name))
     }
 
     /// Returns the names of the other instances, as the store last listed them.

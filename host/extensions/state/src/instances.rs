@@ -43,7 +43,7 @@ struct Report {
     /// Hashes of the filter versions that RocketMQ consumers keep sending to the instance.
     sent: Vec<String>,
     details: Option<Details>,
-    /// A random number of the process that has written it. 2.0.0 has none.
+    /// A random number of the process that has written it. The report of an instance that is too old may lack it.
     process: Option<u64>,
 }
 

@@ -13,7 +13,7 @@
 //!
 //! | Module | Contents |
 //! | --- | --- |
-//! | `contents`, `format` | The content of a generation, and what 2.0.0 may not get of it |
+//! | `contents`, `format` | The content of a generation, and what the previous release may not get of it |
 //! | `generations` | Finding the newest generation, and writing the next |
 //! | `artifacts`, `tables`, `instances`, `notices` | Those four folders |
 //! | `setup`, `peers`, `status` | What instances compare, and what follows for readiness and warnings |

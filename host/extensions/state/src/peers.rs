@@ -19,10 +19,10 @@ use crate::setup::Setup;
 pub(crate) const LIVE_PERIOD: Duration = Duration::from_secs(35);
 
 /// What this release tells its peers about itself. Raise it when they must know whether an instance has a new behaviour.
-pub(crate) const LEVEL: u32 = 2;
+pub(crate) const LEVEL: u32 = 3;
 
-/// The level of 2.0.0, the oldest release that can share the state with this one.
-const OLDEST_LEVEL: u32 = 1;
+/// The level of the previous release, which is the oldest that can share the state with this one.
+const OLDEST_LEVEL: u32 = 2;
 
 /// The error of an instance that is too old to share the state.
 pub(crate) const TOO_OLD: &str = "its release is too old to share the state, so it may ignore bindings, show hidden fields \
@@ -38,18 +38,12 @@ pub(crate) struct Details {
     pub setup: Option<Setup>,
     /// The [`LEVEL`] of its release.
     pub level: u32,
-    /// Always true. 2.0.0 takes a peer without it for one that is too old to share the state.
-    pub observes_consumers: bool,
-    /// The installed classes whose version or configuration in the applied generation does not work on it. 2.0.0 reports none.
+    /// The installed classes whose version or configuration in the applied generation does not work on it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unusable_classes: Vec<ClassName>,
     /// The lookup tables of the applied generation that it could not load.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacking_tables: Vec<String>,
-    /// The last generation with a new version or configuration that does not work on it, while any does not. 2.0.0 has
-    /// only this in place of `unusable_classes`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub failed_generation: Option<u64>,
     /// Whether it has been applying a generation for a while.
     pub is_busy: bool,
     /// The first of the installed classes that it has loaded.
@@ -157,9 +151,6 @@ impl Peer {
     /// Returns what operators see.
     pub(crate) fn status(&self) -> GatewayInstance {
         let mut instance = self.instance.clone();
-        if instance.version().is_none() && self.details.as_ref().is_some_and(|it| it.level == OLDEST_LEVEL) {
-            instance.set_version("2.0.0");
-        }
         let seconds = self.age.as_secs();
         let error = if self.has_paused() {
             format!(
@@ -176,7 +167,7 @@ impl Peer {
             }
             return instance;
         };
-        instance.set_unreachable();
+        instance.is_unreachable = true;
         instance.last_error = Some(error);
         instance
     }

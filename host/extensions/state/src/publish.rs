@@ -26,7 +26,7 @@ impl SharedStore for Replica {
         let mut next = Contents::clone(&applied);
         // A proposal that does not fit this generation is made again before it is stored.
         let Ok(()) = self.change(&mut next, proposal) else { return Ok(()) };
-        format::check(&applied, &next, || self.instances.serving())
+        format::check(format::ADDITIONS, &applied, &next, || self.instances.serving())
     }
 
     fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<Option<u64>> {
@@ -52,7 +52,7 @@ impl SharedStore for Replica {
                 return Ok(());
             }
             self.change(next, &proposal)?;
-            format::check(newest, next, || self.instances.serving())
+            format::check(format::ADDITIONS, newest, next, || self.instances.serving())
         };
         let (own, stored) = self.generations.update_recorded(change, recorder)?;
         if !is_current {

@@ -105,8 +105,6 @@ pub(crate) struct Applied {
     last: Option<(u64, u64, Instant)>,
     /// The generation on disk.
     saved: Option<u64>,
-    /// The versions and configurations that do not work, and the last generation that has added one.
-    unusable: (Vec<String>, Option<u64>),
 }
 
 impl Replica {
@@ -269,7 +267,6 @@ impl Replica {
             let instance = self.describe(&status);
             let details = Details {
                 level: LEVEL,
-                observes_consumers: true,
                 pauses_after: self.max_outage,
                 bindings: status.bindings,
                 assessed_generation: status.assessed_generation,
@@ -341,12 +338,6 @@ impl Replica {
             retry(Patience::Endless, || -> io::Result<_> {
                 let (mut classes, unusable) = extensions.adopt(&contents.extensions, &fetch, groups)?;
                 let (mut problems, keys): (Vec<_>, Vec<_>) = unusable.into_iter().unzip();
-                let (known, since) = &applied.unusable;
-                // Otherwise the cause is a local file, or lies before this instance's start.
-                let is_change = applied.last.is_some_and(|(last, ..)| last < generation);
-                let is_new = is_change && problems.iter().any(|problem| !known.contains(problem));
-                let since = if is_new { Some(generation) } else { since.filter(|_| !problems.is_empty()) };
-                applied.unusable = (problems.clone(), since);
                 if let Some(first) = problems.first_mut() {
                     first.push_str("; correct that on this instance, or upload the version again");
                 }
@@ -380,7 +371,6 @@ impl Replica {
             setup: Some(self.setup()),
             unusable_classes,
             lacking_tables,
-            failed_generation: applied.unusable.1,
             classes: Some(extensions.loaded_classes().into_iter().take(MAX_REPORTED_CLASSES).collect()),
             ..Details::default()
         };
@@ -496,15 +486,14 @@ impl Replica {
     }
 
     fn describe(&self, status: &Status) -> GatewayInstance {
-        let mut instance = GatewayInstance {
+        GatewayInstance {
             name: self.instances.name(),
             generation: status.generation,
             last_error: status.last_error(),
             reported_at: timestamp(SystemTime::now()),
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             ..GatewayInstance::default()
-        };
-        instance.set_version(env!("CARGO_PKG_VERSION"));
-        instance
+        }
     }
 }
 

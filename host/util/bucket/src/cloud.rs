@@ -26,6 +26,9 @@ use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::signer::Signer;
 use object_store::{MultipartId, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload, RetryConfig};
+use quick_xml::Reader;
+use quick_xml::escape::unescape;
+use quick_xml::events::Event;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
@@ -374,7 +377,8 @@ fn sanitize_error(error: &object_store::Error) -> ObjectStoreError {
     const MAX_MESSAGE_BYTES: usize = 400;
     let message = error.to_string();
     let (head, body) = message.split_at(message.find(['<', '\n']).unwrap_or(message.len()));
-    let details: Vec<&str> = ["Code", "Message"].into_iter().filter_map(|name| part(body, name)).collect();
+    let details: Vec<String> =
+        ["Code", "Message"].into_iter().filter_map(|name| element_text(body, name)).collect();
     let [head, details] = [head, &details.join(": ")]
         .map(|text| text[..text.floor_char_boundary(MAX_MESSAGE_BYTES)].to_owned());
     let cause = if is_missing_bucket(body) { "the bucket or container does not exist: " } else { "" };
@@ -383,15 +387,25 @@ fn sanitize_error(error: &object_store::Error) -> ObjectStoreError {
 
 /// S3 and GCS respond with the first code, Azure with the second. The status is 404, as for a missing object.
 fn is_missing_bucket(response: &str) -> bool {
-    matches!(part(response, "Code"), Some("NoSuchBucket" | "ContainerNotFound"))
+    matches!(element_text(response, "Code").as_deref(), Some("NoSuchBucket" | "ContainerNotFound"))
 }
 
-/// Returns the content of the first XML element with this name in the text of an error.
+/// Returns the text of the first XML element with this name in the message of an error.
 ///
-/// An XML parser would refuse that text: `object_store` puts the response, which can be HTML, after words of its own.
-fn part<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
-    rest.split_once(&format!("</{name}>")).map(|(part, _)| part)
+/// The message is no document: `object_store` puts the response, which can be HTML, after words of its own.
+fn element_text(message: &str, name: &str) -> Option<String> {
+    let mut reader = Reader::from_str(message);
+    reader.config_mut().allow_dangling_amp = true;
+    loop {
+        match reader.read_event().ok()? {
+            Event::Start(element) if element.local_name().as_ref() == name => {
+                let escaped = reader.read_text(element.name()).ok()?.into_inner();
+                return Some(unescape(&escaped).ok()?.into_owned());
+            }
+            Event::Eof => return None,
+            _ => {}
+        }
+    }
 }
 
 #[cfg(test)]
@@ -405,5 +419,21 @@ mod tests {
         let error = object_store::Error::Generic { store: "S3", source: details.into() };
         let expected = "Generic S3 error: Server returned non-2xx status code: 403 Forbidden: SignatureDoesNotMatch: No.";
         assert_eq!(sanitize_error(&error).to_string(), expected);
+    }
+
+    #[test]
+    fn element_is_found_after_the_words_of_an_error() {
+        for (message, expected) in [
+            (
+                "GET https://a/b?c=1&d=2 failed: \u{feff}<?xml version=\"1.0\"?><Error><Code>A</Code></Error>",
+                Some("A"),
+            ),
+            ("failed: <ErrorResponse><Error><Code>A &amp; B</Code></Error></ErrorResponse>", Some("A & B")),
+            ("failed: <html><body><hr>Bad Gateway</body></html>", None),
+            ("failed: <Error><Code>A", None),
+            ("timed out", None),
+        ] {
+            assert_eq!(element_text(message, "Code").as_deref(), expected, "{message}");
+        }
     }
 }

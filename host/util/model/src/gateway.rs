@@ -123,74 +123,18 @@ pub struct GatewayInstance {
     pub last_error: Option<String>,
     /// The time of the report, in milliseconds since the Unix epoch.
     pub reported_at: u64,
-    /// Fields from a newer server.
-    #[serde(flatten)]
-    #[cfg_attr(feature = "schemars", schemars(with = "AddedInstanceFields"))]
-    pub other: Map<String, Value>,
-}
-
-/// The fields that this version has in [`GatewayInstance::other`].
-#[cfg(feature = "schemars")]
-#[derive(schemars::JsonSchema)]
-#[expect(dead_code, reason = "it only describes them")]
-struct AddedInstanceFields {
-    /// Whether its reports have ended without a shutdown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    unreachable: Option<bool>,
-    /// What needs attention on it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    attention: Option<Vec<Map<String, Value>>>,
     /// Its version of weir, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<String>,
+    pub version: Option<String>,
     /// Whether it is the instance that has answered the request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    answering: Option<bool>,
-}
-
-impl GatewayInstance {
-    const UNREACHABLE: &str = "unreachable";
-    const ATTENTION: &str = "attention";
-    const VERSION: &str = "version";
-    const ANSWERING: &str = "answering";
-
-    /// Returns its version of weir, if that is known.
-    pub fn version(&self) -> Option<&str> {
-        self.other.get(Self::VERSION)?.as_str()
-    }
-
-    /// Sets its version of weir.
-    pub fn set_version(&mut self, version: &str) {
-        self.other.insert(Self::VERSION.to_owned(), version.into());
-    }
-
-    /// Returns whether it is the instance that has answered the request. A server of 2.0.0 marks none.
-    pub fn is_answering(&self) -> bool {
-        self.other.get(Self::ANSWERING) == Some(&Value::Bool(true))
-    }
-
-    /// Marks it as the instance that answers.
-    pub fn set_answering(&mut self) {
-        self.other.insert(Self::ANSWERING.to_owned(), true.into());
-    }
-
-    /// Returns whether its reports have ended without a shutdown. It has crashed, or is cut off from the state.
-    pub fn is_unreachable(&self) -> bool {
-        self.other.get(Self::UNREACHABLE) == Some(&Value::Bool(true))
-    }
-
-    /// Returns what needs attention on it.
-    pub fn attention(&self) -> Vec<Notice> {
-        self.other.get(Self::ATTENTION).and_then(|all| Vec::deserialize(all).ok()).unwrap_or_default()
-    }
-
-    /// Sets what needs attention on it, in the JSON form of [`Notice`].
-    pub fn set_attention(&mut self, notices: Vec<Value>) {
-        self.other.insert(Self::ATTENTION.to_owned(), notices.into());
-    }
-
-    /// Marks it as unreachable.
-    pub fn set_unreachable(&mut self) {
-        self.other.insert(Self::UNREACHABLE.to_owned(), true.into());
-    }
+    #[serde(rename = "answering", skip_serializing_if = "std::ops::Not::not")]
+    pub is_answering: bool,
+    /// Whether its reports have ended without a shutdown. It has crashed, or is cut off from the state.
+    #[serde(rename = "unreachable", skip_serializing_if = "std::ops::Not::not")]
+    pub is_unreachable: bool,
+    /// What needs attention on it.
+    pub attention: Vec<Notice>,
+    /// Fields from a newer server.
+    #[serde(flatten)]
+    pub other: Map<String, Value>,
 }

@@ -1,7 +1,7 @@
 //! JSON types of weir's own admin API (`/weir/v1`), shared by the server and `weir-client`.
 //!
-//! `weir-client` re-exports everything here, so this crate is public. Servers and command lines of 2.0.0 read and
-//! write the same JSON, and some of it is stored.
+//! `weir-client` re-exports everything here, so this crate is public. Servers and command lines of the previous release
+//! read and write the same JSON, and some of it is stored.
 //!
 //! Types that are displayed to operators keep unknown fields from a newer server in `other`. The remaining
 //! types ignore them.
@@ -61,7 +61,7 @@ pub use progress::{PROGRESS_HEADER, RequestProgress};
 pub use quarantine::{MessageView, QuarantineChanged, QuarantinePage, Quarantined, QuarantinedMessage};
 pub use recovery::{OffsetReset, Recovery, RestoredBinding, RestoredTable, Rewind, Rollback};
 pub use rocketmq::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
-pub use subscription::{Notice, SubscriptionDetails, SubscriptionSummary};
+pub use subscription::{Notice, SubscriptionSummary};
 pub use table::{
     LookupCounts, ManifestTable, TableChange, TableDetails, TableList, TableOptions, TableRead, TableVersion,
 };

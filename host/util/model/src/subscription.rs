@@ -10,6 +10,7 @@ use crate::ErrorCode;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
 pub struct SubscriptionSummary {
     /// The name.
     pub name: String,
@@ -28,18 +29,7 @@ pub struct SubscriptionSummary {
     pub consumer_filter: Option<String>,
     /// The reason why delivery is paused, if it is on any instance.
     pub paused: Option<String>,
-}
-
-/// A subscription with its role and what needs attention.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", default)]
-#[non_exhaustive]
-pub struct SubscriptionDetails {
-    /// The summary.
-    #[serde(flatten)]
-    pub summary: SubscriptionSummary,
     /// The kind of the pause, if delivery is paused.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_code: Option<ErrorCode>,
     /// The role that it serves, if one is recorded. It is empty for clients without a role.
     pub role: Option<String>,
@@ -58,7 +48,6 @@ pub struct Notice {
     /// What has happened.
     pub reason: String,
     /// The kind of the pause, if this is one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<ErrorCode>,
     /// The Pulsar topic, without a partition.
     pub topic: Option<String>,
@@ -66,14 +55,25 @@ pub struct Notice {
     pub subscription: Option<String>,
     /// A RocketMQ `TOPIC@GROUP`.
     pub group: Option<String>,
+    /// An extension's class.
+    pub class: Option<String>,
     /// A lookup table.
     pub table: Option<String>,
     /// A plugin file.
     pub path: Option<String>,
+    /// The number of messages.
+    pub count: Option<u64>,
+    /// The required binding.
+    pub required: Option<String>,
+    /// Its redaction rule, or the absent names, if the caller may see the configuration.
+    pub rule: Option<String>,
+    /// Whether the admins of the topic's tenant can change that configuration.
+    #[serde(rename = "of-tenant")]
+    pub is_of_tenant: bool,
     /// The instance on which it has happened, if instances share their state.
     pub instance: Option<String>,
     /// Since when, in milliseconds since the Unix epoch.
     pub at: Option<u64>,
-    /// The command that delivers the affected messages again.
+    /// The command that delivers the affected messages again, or ends the pause.
     pub command: Option<String>,
 }

@@ -25,9 +25,7 @@ export async function start(load: Load<FilterInstance>): Promise<{ meta: Meta; f
 }
 
 function declaration({ group, name }: Slot): object {
-  // A host without paths quotes the field in its refusal.
-  const field = "payload paths, which need weir 3.0";
-  if (isPathGroup(group)) return { payload: name, as: PATH_TYPES[group], field };
+  if (isPathGroup(group)) return { payload: name, as: PATH_TYPES[group] };
   return {
     properties: { property: name },
     numbers: { property: name, as: "i64" },

@@ -1,4 +1,4 @@
-//! A gateway without `gateway.state`, which 2.0.0 allows, and `gateway.registrations`.
+//! A gateway without `gateway.state`, and the adoption of its data directory and of `gateway.registrations`.
 
 use std::fs;
 

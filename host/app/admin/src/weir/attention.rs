@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_filter::chain::TenantActivity;
 use weir_filter::{Applicant, ConsumerRefusal, PauseStatus, Target};
-use weir_model::{ErrorCode, timestamp};
+use weir_model::{ErrorCode, Notice, timestamp};
 use weir_pulsar_gateway::Gateway;
 use weir_types::TopicName;
 
@@ -21,7 +21,7 @@ use crate::Admin;
 use crate::backend::Findings;
 use crate::blocking::blocking;
 use crate::http::access::Access;
-use crate::http::errors::ApiResult;
+use crate::http::errors::{ApiError, ApiResult};
 
 /// A scan is reused for this multiple of the time that it took, which limits its share of a CPU.
 const REUSE_FACTOR: u32 = 10;
@@ -78,6 +78,15 @@ pub(crate) struct Attention {
     pub(crate) is_of_tenant: bool,
     /// The command that delivers the affected messages again, or ends the pause.
     pub(crate) command: Option<String>,
+}
+
+impl TryFrom<Attention> for Notice {
+    type Error = ApiError;
+
+    /// Both have the same JSON. The public type has its kind as text, because a newer server can add kinds.
+    fn try_from(item: Attention) -> ApiResult<Self> {
+        serde_json::to_value(item).and_then(serde_json::from_value).map_err(ApiError::internal)
+    }
 }
 
 impl Attention {

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use serde_json::json;
 use tokio::time::{sleep, timeout};
-use weir_model::GatewayStatus;
+use weir_model::{GatewayStatus, Notice};
 
 use super::attention::{self, Attention, AttentionKind};
 use super::status::unready_reason;
@@ -55,12 +54,11 @@ pub(crate) async fn report(access: Access) -> ApiResult<Json<GatewayStatus>> {
     for instance in &mut report.instances {
         instance.last_error.iter_mut().for_each(|error| access.screen(error));
         let name = Some(instance.name.clone());
-        instance.set_attention(
-            items.extract_if(.., |item| item.instance == name).map(|item| json!(item)).collect(),
-        );
+        let own = items.extract_if(.., |item| item.instance == name);
+        instance.attention = own.map(Notice::try_from).collect::<ApiResult<_>>()?;
     }
-    let others = Vec::from_iter(unready.into_iter().chain(outage).chain(retries).chain(items));
-    report.attention = serde_json::from_value(json!(others)).map_err(ApiError::internal)?;
+    let others = unready.into_iter().chain(outage).chain(retries).chain(items);
+    report.attention = others.map(Notice::try_from).collect::<ApiResult<_>>()?;
     Ok(Json(report))
 }
 

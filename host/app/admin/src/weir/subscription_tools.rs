@@ -68,18 +68,11 @@ struct AssignParams {
 struct SubscriptionRow {
     #[serde(flatten)]
     summary: SubscriptionSummary,
-    /// The kind of the pause.
-    #[serde(rename = "paused-code")]
-    paused_code: Option<ErrorCode>,
     /// Messages in quarantine. Null on a gateway.
     quarantined: Option<u64>,
     chain: Option<ChainView>,
     /// The first consumers.
     connected: Vec<Connected>,
-    /// The role that it serves, if one is recorded. It is empty for clients without a role.
-    role: Option<String>,
-    /// Pauses, warnings and refused consumers, on any instance.
-    attention: Vec<Attention>,
 }
 
 /// A consumer of one partition.
@@ -130,13 +123,13 @@ async fn list(
         let Some(row) = item.subscription.as_ref().and_then(|name| all.get_mut(name)) else { continue };
         if item.kind == AttentionKind::Paused && topic.partition().is_none() && row.summary.paused.is_none() {
             row.summary.paused = Some(item.reason_on(admin));
-            row.paused_code = item.code;
+            row.summary.paused_code = item.code;
         }
-        row.attention.push(item);
+        row.summary.attention.push(item.try_into()?);
     }
     for (name, row) in &mut all {
-        row.role = roles.remove(name);
-        row.summary.paused.iter_mut().for_each(|reason| access.screen_pause(row.paused_code, reason));
+        row.summary.role = roles.remove(name);
+        row.summary.paused.iter_mut().for_each(|reason| access.screen_pause(row.summary.paused_code, reason));
         let Some(activity) = admin.bindings.activity(&topic, name) else { continue };
         let required = activity.filters.iter().take(activity.required.len());
         let bound = required.chain(activity.binding.iter().flat_map(|binding| &binding.filters));
@@ -176,7 +169,7 @@ async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMa
             stats => stats?,
         };
         for (name, stats) in stats["subscriptions"].as_object().into_iter().flatten() {
-            let SubscriptionRow { summary, paused_code, quarantined, connected, .. } =
+            let SubscriptionRow { summary, quarantined, connected, .. } =
                 all.entry(name.clone()).or_default();
             let consumers = stats["consumers"]
                 .as_array()
@@ -203,7 +196,7 @@ async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMa
             }
             if let Some(reason) = stats["paused"]["reason"].as_str() {
                 summary.paused = Some(reason.to_owned());
-                *paused_code = ErrorCode::deserialize(&stats["paused"]["code"]).ok();
+                summary.paused_code = ErrorCode::deserialize(&stats["paused"]["code"]).ok();
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The text of `weir gateway status`.
 
-use weir_client::admin::model::{GatewayInstance, GatewayStatus};
+use weir_client::admin::model::GatewayStatus;
 
 use crate::output::{self, Table, or_dash};
 use crate::subscription::print_notice;
@@ -18,7 +18,7 @@ pub(super) fn print(report: &GatewayStatus) {
     if print_attention(report) {
         output::line("");
     }
-    if let Some(own) = instances.iter().find(|it| it.is_answering()) {
+    if let Some(own) = instances.iter().find(|it| it.is_answering) {
         output::line(&format!("Answered by instance {}, whose connections and counts follow", own.name));
     }
     output::line(&format!(
@@ -27,7 +27,12 @@ pub(super) fn print(report: &GatewayStatus) {
     section(["broker", "connections"], brokers, |row| [row.address.clone(), row.connections.to_string()]);
     section(["instance", "version", "generation", "error"], instances, |row| {
         let generation = row.generation.map(|number| number.to_string());
-        [row.name.clone(), text(row.version()), text(generation.as_deref()), text(row.last_error.as_deref())]
+        [
+            row.name.clone(),
+            text(row.version.as_deref()),
+            text(generation.as_deref()),
+            text(row.last_error.as_deref()),
+        ]
     });
     section(
         ["namespace", "topics", "unknown", "oldest", "age limit", "fetched by"],
@@ -73,7 +78,7 @@ pub(super) fn print(report: &GatewayStatus) {
 fn print_attention(report: &GatewayStatus) -> bool {
     let GatewayStatus { cluster_error, subscriptions, instances, .. } = report;
     let mut notices = report.attention.clone();
-    notices.extend(instances.iter().flat_map(GatewayInstance::attention));
+    notices.extend(instances.iter().flat_map(|instance| instance.attention.clone()));
     let mut lines = Vec::from_iter(cluster_error.clone());
     lines.extend(
         instances.iter().filter_map(|it| Some(format!("instance {}: {}", it.name, it.last_error.as_ref()?))),

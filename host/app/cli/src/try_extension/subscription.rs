@@ -46,8 +46,7 @@ async fn fill(admin: &Admin, name: &str, samples: &mut [Sample]) -> Result<(), S
         if !partitions.contains_key(&message.topic) {
             let all = admin.subscriptions(&message.topic).await;
             let all = all.map_err(|error| format!("cannot read those of {name:?}: {error}"))?;
-            let found =
-                all.into_iter().map(|details| details.summary).find(|subscription| subscription.name == name);
+            let found = all.into_iter().find(|subscription| subscription.name == name);
             partitions.insert(message.topic.clone(), found.map(|subscription| subscription.properties));
         }
     }

@@ -23,9 +23,7 @@ impl Config {
                 problem:
                     "gateway.registrations no longer shares anything, and gateway.state adopts its filters"
                         .to_owned(),
-                remedy:
-                    "once an instance has started, remove the key from all, and do not set it again for 2.0.0"
-                        .to_owned(),
+                remedy: "once an instance has started, remove the key from all".to_owned(),
             }
         }));
         for (index, binding) in self.bindings().unwrap_or_default().iter().enumerate() {

@@ -135,14 +135,11 @@ fn check_classes(config: &Config, state: &Overview, host: &TemporaryHost, bindin
         }
     }
     for conflict in host.conflicts() {
-        findings.add(Warning, CLASSES, conflict, "set that through an instance of this version; --sees original is accepted once no instance of 2.0.0 runs");
-    }
-    for change in host.changed_comparisons() {
         findings.add(
             Warning,
             CLASSES,
-            change,
-            "before an upgrade from 2.0.0, check that this is what it means",
+            conflict,
+            "correct that binding with `weir filter bind`, or in the file that has it",
         );
     }
     if findings.count(Error) == 0 {

@@ -123,18 +123,12 @@ pub(super) fn stores(config: &Config, state: Option<&SharedState>) -> anyhow::Re
 
 /// Creates the state in `gateway.state`, if that is set. A directory is created too, but not its parent, which may be
 /// a missing volume. Blocks.
-///
-/// It also adopts the records of a gateway that has run without a state, because 2.0.0 would not when it joins.
 pub fn init(config: &Config) -> anyhow::Result<Option<GatewayInit>> {
     let Some(bucket) = bucket(config)?.map(Arc::new) else { return Ok(None) };
     bucket
         .create_directory()
         .with_context(|| format!("cannot create gateway.state {}", config.gateway.state))?;
-    let outcome = weir_state::init(Arc::clone(&bucket))?;
-    if config.needs_state() {
-        directories(config).adopt(&bucket).context("cannot adopt the records in storage.data")?;
-    }
-    Ok(Some(outcome))
+    Ok(Some(weir_state::init(bucket)?))
 }
 
 /// Returns the store of `gateway.state`, if it is set, without contacting it.

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tempfile::TempDir;
 use weir_commit::Committer;
-use weir_filter::{Binding, CHANGED_TOPIC_COMPARISON, FilterRef, changed_topic_comparison};
+use weir_filter::FilterRef;
 use weir_host::unstable::{Loaded, Opening, Settings};
 use weir_net::FileError;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions};
-use weir_types::{ClassName, Form, Kind};
+use weir_types::{Form, Kind};
 
 use crate::config::{Config, extensions_dir, host_settings};
 
@@ -71,18 +71,6 @@ impl TemporaryHost {
         conflicts
             .map(|reason| format!("delivery would pause, unless the subscription's role is exempt: {reason}"))
             .collect()
-    }
-
-    /// Describes each expression whose comparison of `topic` 2.0.0 may decide in another way. Blocks.
-    pub(super) fn changed_comparisons(&self) -> Vec<String> {
-        let table = self.committer.bindings();
-        let bindings = table.list().into_iter().filter(Binding::has_changed_topic_comparison);
-        let class = ClassName::new("weir.Cel").ok().and_then(|class| {
-            let config = table.extensions().info(&class)?.config;
-            changed_topic_comparison(&class, config.as_ref()).then(|| format!("the configuration of {class}"))
-        });
-        let places = bindings.map(|it| format!("the binding of {}", it.scope())).chain(class);
-        places.map(|place| format!("{place} {CHANGED_TOPIC_COMPARISON}")).collect()
     }
 }
 
@@ -202,8 +190,8 @@ fn check_extensions(config: &Config, directory: TempDir, opening: Opening) -> Dr
         not_checked.push(format!("{}: does not exist yet, so nothing is registered", registry_dir.display()));
     }
     if registry_dir.is_dir() {
-        let command = if config.needs_state() { "weir gateway check" } else { "weir filter list" };
-        not_checked.push(format!("the stored bindings; before an upgrade, run `{command}`"));
+        let advice = if config.needs_state() { "; `weir gateway check` checks them" } else { "" };
+        not_checked.push(format!("the stored bindings{advice}"));
     }
     let dir = &config.plugins.directory;
     let extensions = &Arc::clone(&opening.parts().registry);
@@ -230,7 +218,6 @@ fn check_extensions(config: &Config, directory: TempDir, opening: Opening) -> Dr
     let classes = Some(extensions.list().len());
     let host = TemporaryHost { committer, directory };
     class_report.warnings.extend(host.conflicts());
-    class_report.warnings.extend(host.changed_comparisons());
     let host = (coverage == Coverage::Complete).then_some(host);
     DryRunReport { class_report, rejected, classes, host, checked, not_checked }
 }

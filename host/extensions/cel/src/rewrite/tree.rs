@@ -21,7 +21,7 @@ pub(crate) fn is_lookup(operator: &str) -> bool {
     [operators::INDEX, operators::OPT_INDEX, operators::OPT_SELECT].contains(&operator)
 }
 
-pub(crate) fn is_ordering(operator: &str) -> bool {
+pub(super) fn is_ordering(operator: &str) -> bool {
     [operators::LESS, operators::LESS_EQUALS, operators::GREATER, operators::GREATER_EQUALS]
         .contains(&operator)
 }

@@ -77,7 +77,7 @@ impl Description {
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum RawField {
-    /// This must come first: a path also has a member `field`, whose text 2.0.0 quotes when it refuses the artifact.
+    /// This must come first: in some released artifacts, a path also has a member `field`.
     Path {
         payload: String,
         #[serde(rename = "as")]

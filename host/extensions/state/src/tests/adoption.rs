@@ -61,7 +61,7 @@ fn adoption_waits_for_the_store_and_never_brings_back_what_was_deleted() {
     let instance = store.restart(instance);
     assert_eq!(names.map(|name| stored(&store, name)), [None, None, None]);
 
-    // 2.0.0 has joined without the audit log, and has kept copies of the store's records since.
+    // Without the marker, the instance has joined without its audit log, and has kept copies of the store's records since.
     fs::remove_file(instance.disk.path().join("state/adopted")).unwrap();
     drop(store.restart(instance));
     assert_eq!(names.map(|name| stored(&store, name).is_some()), [false, true, true]);

@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{DAY, Instance, Store, backdate, binding, class, object_name};
+use crate::contents::Contents;
+use crate::format::{self, Addition};
 use crate::instances::{Instances, UNREACHABLE_PERIOD};
+use crate::peers::LEVEL;
 use crate::{Needed, Options};
 
 impl Instance {
@@ -24,7 +27,6 @@ impl Instance {
         let path = store.path(&format!("instances/{}.json", self.state.instance().name));
         let mut report: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         report["details"]["level"] = level.into();
-        report["details"].as_object_mut().unwrap().remove("unusable-classes");
         fs::write(&path, report.to_string()).unwrap();
     }
 }
@@ -125,8 +127,6 @@ async fn change_fails_only_for_an_instance_that_lacks_it() {
     let (upload, needed) = (a.generation().unwrap(), Needed { classes: vec![class()], tables: Vec::new() });
     let cannot_load = format!("{name} (cannot load it)");
     assert!(a.state.confirm(upload, &needed, limit).await.unwrap_err().contains(&cannot_load));
-    b.report_as(&store, 1);
-    assert!(a.state.confirm(upload, &needed, limit).await.unwrap_err().contains(&cannot_load));
     a.bind("t").unwrap();
     b.poll().state.0.report().unwrap();
     let repeated = a.state.confirm(upload + 1, &needed, limit).await;
@@ -160,60 +160,58 @@ async fn change_waits_beyond_its_limit_for_an_instance_that_is_busy() {
 }
 
 #[test]
-fn addition_waits_for_the_upgrade_and_gives_the_state_a_format_that_2_0_0_refuses() {
+fn first_addition_waits_for_the_upgrade() {
     let store = Store::new();
     let (a, b) = (store.instance(), store.instance());
-    let read = |name: &str| serde_json::from_slice::<Value>(&fs::read(store.path(name)).unwrap()).unwrap();
-    let format = || read(&object_name(a.generation().unwrap()))["format"].clone();
-    let seeing = |name, sees| weir_filter::Binding { sees: Some(sees), ..binding(name) };
-    let addition = || seeing("addition", weir_filter::Sees::Original);
-    let preview = || {
-        let mut proposal = a.committer().propose();
-        proposal.change_bindings(&[weir_filter::Change::set(addition())], &[]).unwrap();
-        a.committer().check(&proposal).map_err(|error| error.to_string())
-    };
-    let report = format!("instances/{}.json", b.state.instance().name);
-    assert_eq!(
-        json!(["level", "observes-consumers"].map(|key| read(&report)["details"][key].clone())),
-        json!([2, true])
-    );
+    let name = b.state.instance().name;
+    let additions = [Addition { name: "a binding", is_in: |contents| !contents.bindings.is_empty() }];
+    let (without, mut with) = (Contents::default(), Contents::default());
+    with.bindings.push(binding("t"));
+    let check = |newest, next| format::check(&additions, newest, next, || a.state.0.instances.serving());
 
-    b.report_as(&store, 1);
-    a.put(seeing("t", weir_filter::Sees::Output)).unwrap();
+    b.report_as(&store, LEVEL - 1);
     // One that is unreachable may still be filtering.
-    backdate(&store.path(&report));
-    for refusal in [preview().unwrap_err(), a.put(addition()).unwrap_err().to_string()] {
-        assert!(refusal.contains("finish the upgrade first") && refusal.contains(&b.state.instance().name));
+    backdate(&store.path(&format!("instances/{name}.json")));
+    let refusal = check(&without, &with).unwrap_err().to_string();
+    assert!(refusal.contains("would misread a binding") && refusal.contains(&name), "{refusal}");
+    for (newest, next) in [(&without, &without), (&with, &with), (&with, &without)] {
+        check(newest, next).unwrap();
     }
-    assert_eq!((format(), a.is_bound("addition")), (json!(6), false));
-    let filters = json!([{ "class": "weir.Cel", "config": { "expression": "topic != 'audit'" } }]);
-    let excluding =
-        || weir_filter::Binding { filters: serde_json::from_value(filters.clone()).unwrap(), ..binding("x") };
-    assert!(a.put(excluding()).unwrap_err().to_string().contains("this comparison of topic"));
-    let pause = |is_paused: bool| {
-        let pause = is_paused.then(|| json!({ "by": "ops", "since": 1 }));
-        let control = json!({ "subscriber": [{ "group": "T@G" }, ""], "pause": pause });
-        let mut proposal = a.committer().propose();
-        proposal.set_controls(vec![serde_json::from_value(control).unwrap()]);
-        a.committer().try_commit(proposal, &()).map_err(|error| error.to_string())
-    };
-    assert!(pause(true).unwrap_err().contains("a pause or a recovery"));
-
     b.state.0.report().unwrap();
-    a.put(excluding()).unwrap();
-    preview().unwrap();
-    a.put(addition()).unwrap();
-    assert_eq!((format(), b.poll().is_bound("addition")), (json!(7), true));
-    b.report_as(&store, 1);
-    a.bind("u").unwrap();
-    a.unbind("addition").unwrap();
-    assert_eq!(format(), 6, "users can go back");
+    check(&without, &with).unwrap();
+}
 
-    b.state.0.report().unwrap();
-    for (is_paused, expected) in [(true, 7), (false, 6)] {
-        assert!(pause(is_paused).unwrap());
-        assert_eq!((format(), b.poll().bindings.group_pause("T@G").is_some()), (json!(expected), is_paused));
+#[test]
+fn pause_is_stored_beside_the_previous_release_in_a_format_that_it_follows() {
+    let store = Store::new();
+    let (a, b) = (store.instance(), store.instance());
+    b.report_as(&store, LEVEL - 1);
+    let control = json!({ "subscriber": [{ "group": "T@G" }, ""], "pause": { "by": "ops", "since": 1 } });
+    let mut proposal = a.committer().propose();
+    proposal.set_controls(vec![serde_json::from_value(control).unwrap()]);
+    a.committer().check(&proposal).unwrap();
+    assert!(a.committer().try_commit(proposal, &()).unwrap());
+    let stored = fs::read(store.path(&object_name(a.generation().unwrap()))).unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&stored).unwrap()["format"], 7);
+    assert!(b.poll().bindings.group_pause("T@G").is_some());
+}
+
+#[test]
+fn earlier_instance_is_named_while_it_may_filter() {
+    let (store, disk) = (Store::new(), TempDir::new().unwrap());
+    let limit = Some(Duration::from_secs(600));
+    let limited = Instance::open(Options { max_outage: limit, ..store.options(&disk) }, disk);
+    let (unlimited, own) = (store.instance(), store.instance());
+    for (peer, may_filter_when_silent) in [(&limited, false), (&unlimited, true)] {
+        let name = peer.state.instance().name;
+        assert_eq!(own.state.earlier_instance().unwrap(), None);
+        peer.report_as(&store, LEVEL - 1);
+        assert_eq!(own.state.earlier_instance().unwrap().as_ref(), Some(&name));
+        backdate(&store.path(&format!("instances/{name}.json")));
+        assert_eq!(own.state.earlier_instance().unwrap(), may_filter_when_silent.then_some(name));
     }
+    store.set_available(false);
+    assert!(own.state.earlier_instance().is_err());
 }
 
 #[test]
@@ -246,7 +244,7 @@ async fn peer_that_is_too_old_is_reported() {
     let store = Store::new();
     let (a, b) = (store.instance(), store.instance());
     let name = b.state.instance().name;
-    for (level, is_too_old) in [(2, false), (1, false), (0, true)] {
+    for (level, is_too_old) in [(LEVEL, false), (LEVEL - 1, false), (LEVEL - 2, true)] {
         b.report_as(&store, level);
         let listed = a.state.instances().await.into_iter().find(|it| it.name == name).unwrap();
         let warning = a.confirm(Duration::from_secs(60)).await.unwrap();

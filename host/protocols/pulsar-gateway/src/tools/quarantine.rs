@@ -82,7 +82,7 @@ impl Gateway {
                     let Quarantined { kind, class, version, sha256, reason, .. } = &letter.record;
                     bytes += kind.len() + class.len() + version.len() + sha256.len() + reason.len();
                     page.push(letter.record);
-                    // 2.0.0 does not list the quarantines that it fills.
+                    // A state that was restored or replaced may not know this quarantine.
                     self.quarantines.add(topic, name, 0);
                 }
                 backlog.ensure_complete()?;

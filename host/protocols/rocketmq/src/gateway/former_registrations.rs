@@ -1,6 +1,6 @@
 //! Adoption of the filters in the directory of the former key `gateway.registrations`, which has a file for each group and
-//! topic. The files stay, because an instance of 2.0.0 would remove the filter of a missing one. A claim in the shared state
-//! marks each as adopted, so that it does not bring back a filter that is removed later.
+//! topic. The files stay. A claim in the shared state marks each as adopted, so that it does not
+//! bring back a filter that is removed later.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -10,7 +10,8 @@ use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt as _, PutMode, RetryConfig};
 
 use super::{
-    CloudBackend, LIST_PAGE_SIZE, if_found, next_page, part, retry_config, sanitize_error, split_payload,
+    CloudBackend, LIST_PAGE_SIZE, element_text, if_found, next_page, retry_config, sanitize_error,
+    split_payload,
 };
 use crate::address::OffloadAddress;
 use crate::bucket::{ListedObject, MAX_LISTED};
@@ -65,7 +66,7 @@ impl CloudBucket {
                 0 => if_found(store.head(&path).await.map(|_| Bytes::new())),
                 _ => match store.get_range(&path, 0..limit).await {
                     // A 404 without the store's error code comes from a proxy in front of it.
-                    Err(error) if part(&error.to_string(), "Code").is_none() => Err(error),
+                    Err(error) if element_text(&error.to_string(), "Code").is_none() => Err(error),
                     result => if_found(result),
                 },
             }

@@ -111,7 +111,7 @@ fn keys_of_a_java_pattern_consumer_count_only_if_they_are_named() {
         (&default, "Pulsar-Java-v4.2.4", &[][..]),
         (&named, "Pulsar-Java-v4.2.4", &[PROD]),
         (&other, "Pulsar-Java-v4.2.4", &[PROD, LABEL]),
-        (&default, "weir-2.0.0", &[PROD, LABEL]),
+        (&default, "weir-4.0.0", &[PROD, LABEL]),
     ] {
         assert_eq!(of(listing, version), properties(expected), "{version}");
     }
