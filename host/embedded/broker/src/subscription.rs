@@ -74,7 +74,7 @@ pub(crate) struct Subscription {
     pub(crate) durable: bool,
     /// Number of live `Consumer` handles, including closed ones. Incremented only under the topic's lock.
     handles: AtomicUsize,
-    /// Held briefly. Only `chain_cache` and the delivery budget's lock may be taken under it.
+    /// Held briefly. Only `chain_cache` and the locks of the delivery budget and the `AckMemory` may be taken under it.
     pub(crate) state: Mutex<DispatchState>,
     /// Held briefly.
     properties: Mutex<Arc<Properties>>,
@@ -257,6 +257,10 @@ impl Subscription {
     ) -> Result<u64, BrokerError> {
         self.observe_ack(kind == AckKind::Cumulative);
         let mut state = self.state.lock();
+        // An idle subscription has not noticed its first filter yet.
+        if state.checked_bindings != Some(self.topic.context.bindings.generation()) {
+            self.update_remembering(&mut state);
+        }
         state.acknowledge(consumer_id, kind, acks).map_err(|ConsumerClosed| {
             BrokerError::Closing(format!("the consumer of subscription {} is closed", self.name))
         })?;
@@ -266,6 +270,23 @@ impl Subscription {
         self.dirty.notify_one();
         self.wake.notify_one();
         Ok(version)
+    }
+
+    /// Follows a change of the filters or the recovery in what is remembered of acknowledgements.
+    fn update_remembering(&self, state: &mut DispatchState) {
+        if !self.durable || (!state.is_filtered() && self.chain().is_none()) {
+            return;
+        }
+        let (bindings, partition) = (&self.topic.context.bindings, &self.topic.name);
+        if let Some(recovery) = bindings.recovery(partition, &self.name)
+            && !recovery.holds_delivery()
+            && let Some(passed) = recovery.partitions.get(partition)
+        {
+            state.record_recovery(passed.end);
+        }
+        if !state.is_remembering() {
+            state.start_remembering(bindings.acknowledgements(), partition, &self.name);
+        }
     }
 
     fn observe_ack(&self, is_cumulative: bool) {

@@ -25,6 +25,7 @@ mod parts;
 mod producers;
 mod quarantine;
 mod quarantine_model;
+mod recoveries;
 mod reschedule;
 mod restarts;
 mod schemas;

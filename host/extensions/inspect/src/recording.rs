@@ -30,13 +30,22 @@ pub struct RecordingHooks<'a, T> {
     pub records: Vec<BatchRecord>,
     /// The batches for shadow-mode candidates so far.
     pub shadow_batches: Vec<ShadowSubmission>,
+    /// A recovery is not asked about the entries before this one, and so does not take them for a sign of a moved cursor.
+    pub recovery_from: Position,
     tag: PhantomData<T>,
 }
 
 impl<'a, T> RecordingHooks<'a, T> {
     /// Creates hooks that have recorded nothing.
     pub fn new(topic: &'a TopicName, stored_in: Option<&'a dyn DecodeCache>) -> Self {
-        Self { topic, stored_in, records: Vec::new(), shadow_batches: Vec::new(), tag: PhantomData }
+        Self {
+            topic,
+            stored_in,
+            records: Vec::new(),
+            shadow_batches: Vec::new(),
+            recovery_from: Position::MIN,
+            tag: PhantomData,
+        }
     }
 }
 
@@ -44,7 +53,7 @@ impl<T: StoredTag> Hooks for RecordingHooks<'_, T> {
     type Tag = T;
 
     fn position(&self, tag: &T) -> Option<Position> {
-        Some(tag.position())
+        Some(tag.position()).filter(|position| *position >= self.recovery_from)
     }
 
     fn decode(&self, decoder: &dyn EntryDecoder, task: &EntryTask<T>) -> Result<EntryHandle, DecodeError> {

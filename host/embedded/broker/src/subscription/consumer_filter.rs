@@ -69,6 +69,7 @@ impl Subscription {
         if cache.source != source {
             let audience = std::mem::replace(&mut *cache, ChainCache::new(source)).audience;
             cache.audience = audience;
+            state.checked_bindings = None;
             state.restart_evaluation(Instant::now());
             self.wake.notify_one();
         }

@@ -6,10 +6,12 @@ use std::time::SystemTime;
 
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+use weir_filter::recovery::ConsumerAcks;
 use weir_pipeline::{ConsumerIdentity, PartialBatches, ResumePoint};
 use weir_types::Position;
 
 use super::part::Part;
+use super::seeks::matters;
 use super::types::{ConsumerOptions, Delivery, KeyRanges};
 use crate::clock::{format_time, millis};
 use crate::delivery_budget::ConnectionBudget;
@@ -34,6 +36,10 @@ pub(crate) struct ConsumerState {
     pub index_acked_batches: PartialBatches,
     /// The entries whose first indexes its client may drop. Empty if it always gets the producer's indexes.
     pub resume_points: Vec<ResumePoint>,
+    /// The last entry that its client may have sought, whatever the form of its batches.
+    pub sought: Option<Position>,
+    /// Set if its acknowledgements are remembered.
+    pub acks: Option<ConsumerAcks>,
     /// See [`ConsumerOptions::completes_oldest_copy`].
     pub completes_oldest_copy: bool,
     /// Whether it has acknowledged by index.
@@ -95,11 +101,19 @@ impl KeptIndexes {
 }
 
 impl ConsumerState {
-    pub(crate) fn new(options: ConsumerOptions, resume_points: Vec<ResumePoint>, wake: Arc<Notify>) -> Self {
+    pub(crate) fn new(
+        options: ConsumerOptions,
+        mut resume_points: Vec<ResumePoint>,
+        wake: Arc<Notify>,
+    ) -> Self {
+        let sought = resume_points.iter().map(|point| point.position).max();
+        resume_points.retain(|point| matters(*point, options.partial_batches));
         Self {
             batches: options.partial_batches,
             index_acked_batches: options.index_acked_batches,
             resume_points,
+            sought,
+            acks: None,
             completes_oldest_copy: options.completes_oldest_copy,
             acks_by_index: false,
             assumes_index_acks: options.assumes_index_acks,

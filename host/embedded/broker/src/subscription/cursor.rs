@@ -43,6 +43,8 @@ pub(crate) async fn run_writer(subscription: Arc<Subscription>) {
             break;
         }
         if stopping {
+            // A drain cancels the tasks before it closes the topics. With consumers, the cursor would look like that of a crash.
+            subscription.stop();
             subscription.state.lock().record_idle_checkpoint();
         }
         if subscription.state.lock().version() > persisted {

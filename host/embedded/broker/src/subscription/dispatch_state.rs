@@ -30,6 +30,7 @@
 //! | `final_failures` | The evidence on which a failing message is not retried |
 //! | `cursor_version` | Which changes must be persisted, and when |
 //! | `delivery_history`, `recipients` | What clients may hold, across restarts |
+//! | `remembering` | What consumers have seen and acknowledged, for recoveries |
 //!
 //! The other modules hold its operations:
 //!
@@ -73,6 +74,7 @@ mod quarantine;
 mod read_progress;
 mod reading;
 mod recipients;
+mod remembering;
 mod resuming;
 mod retry;
 mod stats;
@@ -82,6 +84,7 @@ use tokio::time::Instant;
 use weir_filter::retry::{FinalFailureRule, RetryPolicy};
 use weir_pipeline::FilterStats;
 use weir_store::CursorState;
+use weir_types::position::next;
 use weir_types::{MessagePosition, Position};
 
 use self::chunks::ChunkTracker;
@@ -96,6 +99,7 @@ use self::open_part::PartState;
 use self::open_parts::OpenParts;
 use self::pausing::PauseState;
 use self::read_progress::{ReadProgress, StartReason};
+use self::remembering::Remembering;
 use self::retry::WaitingCounts;
 use self::unread::UnreadEntries;
 use super::part::Part;
@@ -159,6 +163,10 @@ pub(crate) struct DispatchState {
     keys: Option<Box<KeyRouter>>,
     chunks: ChunkTracker,
     history: DeliveryHistory,
+    /// Set on a durable subscription that has, or has had, a filter.
+    remembering: Option<Box<Remembering>>,
+    /// No acknowledgement of an earlier entry is remembered.
+    remembered_from: Position,
     pub quarantine: QuarantineState,
     pub pause: PauseState,
     halt: Option<Halt>,
@@ -204,6 +212,8 @@ impl DispatchState {
             keys: None,
             chunks: ChunkTracker::default(),
             history,
+            remembering: None,
+            remembered_from: previous_deliveries.uncertain_up_to.map_or(Position::MIN, next),
             pause: PauseState::default(),
             halt: None,
             masking: MaskingState::default(),

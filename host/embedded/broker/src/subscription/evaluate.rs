@@ -57,6 +57,10 @@ impl Evaluator {
         tasks: Vec<EntryTask>,
     ) -> EvaluatedBatch {
         let mut hooks = self.hooks();
+        // Here a seek ends the recovery first, so an earlier entry has been released from quarantine, or is part of a dry run.
+        if let Some(recovery) = chain.and_then(Pinned::recovery) {
+            hooks.recovery_from = recovery.start;
+        }
         let result = self.job(worker, &mut hooks).run(chain, tasks);
         EvaluatedBatch::recorded(hooks, result)
     }

@@ -5,7 +5,6 @@ use weir_store::StoreError;
 use weir_types::{MessagePosition, Position, QuarantineRow};
 
 use super::Subscription;
-use super::dispatch_state::DispatchState;
 use super::quarantine_state::QuarantineRows;
 use crate::error::BrokerError;
 use crate::position::before;
@@ -13,8 +12,12 @@ use crate::position::before;
 /// Rows per read.
 const PAGE_SIZE: usize = 1000;
 
-/// [`DispatchState::release`] or [`DispatchState::drop_rows`].
-pub(crate) type QuarantineChange = fn(&mut DispatchState, &[(MessagePosition, u32)]);
+/// What an operator does with quarantined messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QuarantineChange {
+    Release,
+    Drop,
+}
 
 /// A quarantined message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,11 +96,22 @@ impl Subscription {
         if *deleted || self.stop.is_cancelled() {
             return Err(self.closed());
         }
+        // The recovery may already have chosen its start, and its seek would then acknowledge an earlier released message.
+        let recovery = self.topic.context.bindings.recovery(&self.topic.name, &self.name);
+        if change == QuarantineChange::Release && recovery.is_some_and(|recovery| recovery.holds_delivery()) {
+            return Err(BrokerError::NotAllowed(format!(
+                "a recovery is about to move the cursor of subscription {}; release the messages when delivery has resumed",
+                self.name
+            )));
+        }
         let mut changed = 0;
         let mut apply = |rows: &QuarantineRows| {
             changed += rows.len() as u64;
             let messages: Vec<_> = rows.iter().map(|(location, row)| (*location, row.messages)).collect();
-            change(&mut self.state.lock(), &messages);
+            match change {
+                QuarantineChange::Release => self.state.lock().release(&messages),
+                QuarantineChange::Drop => self.state.lock().drop_rows(&messages),
+            }
         };
         match selection {
             QuarantineSelection::All => {

@@ -138,6 +138,7 @@ impl Subscription {
         if std::mem::replace(&mut state.checked_bindings, generation) == generation {
             return;
         }
+        self.update_remembering(state);
         if self.chain().is_some_and(|chain| chain.is_held()) {
             state.drop_prepared();
         }

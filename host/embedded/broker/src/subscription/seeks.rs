@@ -31,7 +31,7 @@ pub(crate) struct StoredSeek {
 }
 
 /// Returns whether a consumer of these batches could miss a message because of the point.
-fn matters(point: ResumePoint, batches: PartialBatches) -> bool {
+pub(super) fn matters(point: ResumePoint, batches: PartialBatches) -> bool {
     batches == PartialBatches::Rewritten && point.slots > 0
 }
 
@@ -46,7 +46,6 @@ impl Subscription {
                 .collect(),
         };
         points.extend(options.start_point);
-        points.retain(|point| matters(*point, options.partial_batches));
         points
     }
 

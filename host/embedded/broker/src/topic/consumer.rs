@@ -87,6 +87,14 @@ impl Consumer {
         async move { wait_until_persisted(subscription, acknowledged?).await }
     }
 
+    /// Records that the client is about to acknowledge these entries because it could not read them. A recovery returns them.
+    pub fn mark_unseen(&self, acks: &[Ack]) {
+        let mut state = self.subscription.state.lock();
+        for ack in acks {
+            state.record_unseen(self.id, ack.position);
+        }
+    }
+
     /// Requests redelivery of the given entries, or of all unacknowledged ones. An Exclusive or Failover
     /// subscription always redelivers all, to preserve their order.
     pub fn redeliver(&self, positions: Option<&[Position]>) {

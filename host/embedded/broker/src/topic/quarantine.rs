@@ -17,7 +17,6 @@ use weir_types::{MessagePosition, Position};
 use super::Topic;
 use crate::error::BrokerError;
 use crate::subscription::cursor::wait_until_persisted;
-use crate::subscription::dispatch_state::DispatchState;
 use crate::subscription::quarantine_admin::{QuarantineChange, QuarantineItem, QuarantineSelection};
 
 /// Maximum number of quarantined messages returned per call.
@@ -60,9 +59,9 @@ impl Topic {
     /// Durably releases messages from quarantine for another evaluation, and returns their number.
     ///
     /// # Errors
-    /// Fails without any change if the subscription does not exist, a message is not quarantined, or a consumer acknowledges
-    /// cumulatively. Also fails if the store cannot be written. If this write is the first to fail, the release is persisted
-    /// once the store recovers.
+    /// Fails without any change if the subscription does not exist, a message is not quarantined, a consumer acknowledges
+    /// cumulatively, or a recovery holds delivery. Also fails if the store cannot be written. If this write is the first to fail,
+    /// the release is persisted once the store recovers.
     pub async fn release(
         &self,
         subscription: &str,
@@ -74,7 +73,7 @@ impl Topic {
                  release them, and subscribe again"
             )));
         }
-        self.change_quarantine(subscription, selection, DispatchState::release).await
+        self.change_quarantine(subscription, selection, QuarantineChange::Release).await
     }
 
     /// Permanently acknowledges quarantined messages, and returns their number.
@@ -86,7 +85,7 @@ impl Topic {
         subscription: &str,
         selection: QuarantineSelection,
     ) -> Result<u64, BrokerError> {
-        self.change_quarantine(subscription, selection, DispatchState::drop_rows).await
+        self.change_quarantine(subscription, selection, QuarantineChange::Drop).await
     }
 
     async fn change_quarantine(

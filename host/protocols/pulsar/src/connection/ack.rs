@@ -47,6 +47,9 @@ impl Connection<'_> {
             |id: Position| is_alias(id) && handle.discards_below.is_some_and(|at| at.ledger >= id.ledger);
         let acks = request.message_id.iter().filter_map(|id| to_ack(id, kind));
         let acks: Vec<Ack> = acks.filter(|ack| !is_unseen(ack.position)).collect();
+        if request.validation_error.is_some() {
+            handle.consumer.mark_unseen(&acks);
+        }
         let acknowledged = handle.consumer.acknowledge(kind, &acks);
         if let (consumer_id, Some(request_id)) = (request.consumer_id, request.request_id) {
             let respond = async move {

@@ -40,6 +40,7 @@ impl DispatchState {
             AckKind::Cumulative if self.consumers.is_shared() => {}
             AckKind::Cumulative => acks.for_each(|ack| self.acknowledge_up_to(consumer_id, ack)),
         }
+        self.flush_remembered(consumer_id);
         self.consumers.count_acknowledged(consumer_id, unacked);
         // The client has used up acknowledgements of the latest copy, and needs another to complete that.
         let is_sent = |id: &Position| self.open_with_id(*id).is_some_and(|open| open.times_sent > 0);
@@ -77,6 +78,7 @@ impl DispatchState {
             return;
         }
         if is_whole {
+            self.remember_part(consumer_id, part);
             self.finish(part);
         } else if let Some(remaining) = open.numbering.unacknowledged(ack, open.messages) {
             let is_masked = open.is_reduced && open.numbering == Numbering::Consistent(Indexes::All);
@@ -90,6 +92,7 @@ impl DispatchState {
             if consumer.batches == PartialBatches::Rewritten {
                 self.history.record_index_acked(id, kind == AckKind::Cumulative || !open.is_reduced);
             }
+            self.remember_messages(consumer_id, part, &remaining);
             self.retain_unacked(part, &remaining);
         }
     }
@@ -114,7 +117,7 @@ impl DispatchState {
             // An alias is not ordered among the producer's ids. Earlier parts that never waited were sent
             // before it.
             if let Some(part) = named {
-                self.finish_before(part, |open| open.deferred.is_none() && open.times_sent > 0);
+                self.finish_before(consumer_id, part, |open| open.deferred.is_none() && open.times_sent > 0);
             }
             return self.acknowledge_one(consumer_id, AckKind::Cumulative, ack);
         }
@@ -123,7 +126,7 @@ impl DispatchState {
             Some(open) if open.times_sent > 0 => !self.may_refer_to_next_batch(recipient, id, open),
             _ => received_all,
         };
-        self.finish_before(Part::of(id), |open| match open.deferred {
+        self.finish_before(consumer_id, Part::of(id), |open| match open.deferred {
             None => open.times_sent > 0 || received_all,
             Some(deferred) => deferred.in_order_at == Some(recipient.number),
         });
@@ -145,9 +148,10 @@ impl DispatchState {
     }
 
     /// Completes the parts before `end` that a cumulative acknowledgement covers.
-    fn finish_before(&mut self, end: Part, is_covered: impl Fn(&OpenPart) -> bool) {
+    fn finish_before(&mut self, consumer_id: u64, end: Part, is_covered: impl Fn(&OpenPart) -> bool) {
         let covered = self.parts.range(..end).filter(|(_, open)| is_covered(open));
         for part in covered.map(|(part, _)| part).collect::<Vec<_>>() {
+            self.remember_part(consumer_id, part);
             self.finish(part);
         }
     }

@@ -22,6 +22,7 @@ impl DispatchState {
             self.history.add_recipient(&consumer.identity.name, &connected, &mut self.version);
         }
         let id = self.consumers.insert(consumer);
+        self.follow_consumer(id);
         if let (Some(keys), Some(consumer)) = (&mut self.keys, self.consumers.get(id)) {
             keys.add_consumer(id, consumer.ranges.as_ref());
         }
@@ -80,6 +81,7 @@ impl DispatchState {
         }
         let never_acks_masked = consumer.never_acks_masked;
         self.record_form(id, &delivery);
+        self.remember_sent(id, part);
         if self.limits.is_non_persistent {
             self.finish(part);
         } else if never_acks_masked {

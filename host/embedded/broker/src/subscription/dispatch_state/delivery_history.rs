@@ -25,6 +25,8 @@ pub(crate) struct PreviousDeliveries {
     up_to: Option<Position>,
     /// Whether filters may have held messages back for later delivery.
     has_held_back: bool,
+    /// After a crash, the position up to which the cursor may lack the rejects of entries that were sent.
+    pub(super) uncertain_up_to: Option<Position>,
 }
 
 impl PreviousDeliveries {
@@ -32,9 +34,11 @@ impl PreviousDeliveries {
     pub(crate) fn of(cursor: &CursorState, last: Option<Position>) -> Self {
         match &cursor.filtered {
             None => Self { up_to: last, ..Self::default() },
-            Some(CursorFilterState { has_deferred, sent_up_to, .. }) => {
-                Self { up_to: sent_up_to.or(last).min(last), has_held_back: *has_deferred }
-            }
+            Some(CursorFilterState { has_deferred, sent_up_to, .. }) => Self {
+                up_to: sent_up_to.or(last).min(last),
+                has_held_back: *has_deferred,
+                uncertain_up_to: if sent_up_to.is_none() { last } else { None },
+            },
         }
     }
 }

@@ -49,6 +49,8 @@ pub(super) struct OpenPart {
     pub numbering: Numbering,
     /// The [tag](crate::Delivery::tag) of its latest delivery.
     pub tag: Option<i32>,
+    /// Whether a client has acknowledged it because it could not read it.
+    pub is_unseen: bool,
     /// The consumer that was last chosen for it, if that [drops its first indexes](super::resuming).
     pub resumed_by: Option<u64>,
     /// Why it holds back later parts, if the subscription keeps its order.
@@ -133,6 +135,7 @@ impl OpenPart {
             times_sent: 0,
             numbering,
             tag: None,
+            is_unseen: false,
             resumed_by: None,
             wait_reason: None,
             is_outdated: false,

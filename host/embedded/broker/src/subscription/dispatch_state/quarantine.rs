@@ -44,8 +44,9 @@ impl DispatchState {
 
     pub(crate) fn drop_rows(&mut self, messages: &[(MessagePosition, u32)]) {
         self.version.advance();
-        for (location, _) in messages {
+        for (location, size) in messages {
             self.quarantine.remove(*location, self.version.current());
+            self.remember_dropped(*location, *size);
         }
     }
 }
