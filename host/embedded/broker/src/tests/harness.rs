@@ -9,7 +9,7 @@
 //!
 //! | Prefix | Result |
 //! | --- | --- |
-//! | `no` | Filtered out |
+//! | `no` | Filtered out, unless the test [wants](EvaluatedTexts::set_wanted) its number |
 //! | `later` | Rescheduled on the first evaluation |
 //! | `never` | Always rescheduled, without a delay |
 //! | `tomorrow` | Rescheduled by a day |
@@ -24,6 +24,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -271,9 +272,9 @@ impl DecodedMessages for TestEntry {
     }
 }
 
-/// The evaluated texts, in evaluation order.
+/// The evaluated texts, in evaluation order, and the test's control of the filter.
 #[derive(Default)]
-pub(super) struct EvaluatedTexts(pub Mutex<Vec<String>>, Gate);
+pub(super) struct EvaluatedTexts(pub Mutex<Vec<String>>, Gate, AtomicU64);
 
 /// Blocks the filter on `hang…` messages until it is opened.
 #[derive(Default)]
@@ -289,6 +290,15 @@ impl EvaluatedTexts {
         self.1.opened.notify_all();
     }
 
+    /// Lets the filter accept `no N` if bit N, modulo 64, is set.
+    pub(super) fn set_wanted(&self, bits: u64) {
+        self.2.store(bits, Ordering::Relaxed);
+    }
+
+    pub(super) fn wanted(&self) -> u64 {
+        self.2.load(Ordering::Relaxed)
+    }
+
     fn block(&self) {
         self.1.opened.wait_while(&mut self.1.is_open.lock(), |is_open| !*is_open);
     }
@@ -296,6 +306,12 @@ impl EvaluatedTexts {
     pub(super) fn times(&self, text: &str) -> usize {
         self.0.lock().iter().filter(|evaluated| *evaluated == text).count()
     }
+}
+
+/// Returns whether `test.Words` does not reject a text, with these [bits](EvaluatedTexts::set_wanted).
+pub(super) fn is_wanted(text: &str, bits: u64) -> bool {
+    let Some(number) = text.strip_prefix("no") else { return true };
+    number.trim().parse::<u64>().is_ok_and(|number| bits >> (number % 64) & 1 == 1)
 }
 
 struct Words {
@@ -328,7 +344,7 @@ impl MessageFilter for Words {
             *before += 1;
             let first = *before == 1;
             verdicts.push(match text {
-                _ if text.starts_with("no") => Verdict::Reject,
+                _ if !is_wanted(text, self.evaluated.wanted()) => Verdict::Reject,
                 _ if text.starts_with("later") && first => {
                     Verdict::Reschedule(Delay::from_millis(PAUSE_MILLIS))
                 }

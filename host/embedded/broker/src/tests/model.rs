@@ -6,6 +6,8 @@
 //! whole-entry acknowledgement, and drop messages positioned before their last cumulative acknowledgement. After a seek,
 //! they drop the first indexes of that entry in every delivery.
 
+mod recovery;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -93,9 +95,9 @@ fn classes() -> impl Strategy<Value = Option<&'static str>> {
     prop::sample::select(&[Some("test.Words"), Some("test.Words"), Some("test.Regions"), None][..])
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn step() -> impl Strategy<Value = Step> {
     let words = prop::collection::vec(prop::sample::select(WORDS), 1..6);
-    let step = prop_oneof![
+    prop_oneof![
         3 => (prop::bool::weighted(0.8), words).prop_map(|(batched, words)| Step::Publish { batched, words }),
         8 => Just(Step::Read),
         8 => any::<(usize, usize, u8)>().prop_map(|(by, delivery, bits)| Step::Acknowledge { by, delivery, bits }),
@@ -111,13 +113,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => Just(Step::Restart),
         1 => prop::bool::weighted(0.4).prop_map(Step::Pause),
         1 => any::<u8>().prop_map(|bits| Step::Recover { bits }),
-    ];
-    prop::collection::vec(step, 10..50)
+    ]
 }
 
 /// The client's state for one delivery.
 struct Handle {
     id: Position,
+    /// The index of the application that has received it.
+    owner: usize,
     /// The texts passed to the application, by the client's batch index.
     shown: BTreeMap<u32, String>,
     /// The slots that the client still tracks as unacknowledged.
@@ -163,7 +166,12 @@ struct World {
     completed: BTreeSet<String>,
     /// The messages that have been delivered, and the last position among them.
     delivered: (BTreeSet<String>, Option<Position>),
+    /// The messages that have reached an application since the last seek, or that its own seek has skipped.
+    reached: BTreeSet<String>,
     has_released: bool,
+    seeks: usize,
+    /// The generation under which acknowledgements are remembered.
+    generation: u64,
     control: Control,
 }
 
@@ -189,7 +197,10 @@ impl World {
             intended: BTreeSet::new(),
             completed: BTreeSet::new(),
             delivered: Default::default(),
+            reached: BTreeSet::new(),
             has_released: false,
+            seeks: 0,
+            generation: 0,
         };
         world.bind(class);
         for which in 0..if kind.is_shared() { 2 } else { 1 } {
@@ -311,6 +322,7 @@ impl World {
             for text in std::mem::replace(&mut shown, kept).into_values() {
                 if !shown.values().any(|other| *other == text) {
                     assert!(self.published[&text] < target, "{text} was skipped after a seek to {target:?}");
+                    self.reached.insert(text.clone());
                     self.intended.insert(text);
                 }
             }
@@ -318,6 +330,7 @@ impl World {
         if Some(signed(id)) <= app.acknowledged || shown.is_empty() {
             return;
         }
+        self.reached.extend(shown.values().cloned());
         let mut tracker: BTreeSet<u32> = match app.ack_style {
             AckStyle::Modern => shown.keys().copied().collect(),
             _ => (0..).take(texts_in(delivery)).collect(),
@@ -327,6 +340,7 @@ impl World {
             .retain(|slot| app.sought.is_none_or(|sought| sought.target.0 != id || *slot >= sought.dropped));
         self.handles.push(Handle {
             id,
+            owner: which,
             shown,
             tracker,
             by_index: app.ack_style != AckStyle::Default,
@@ -342,9 +356,9 @@ impl World {
         }
         let Some(ack) = handle.ack() else { return };
         // A message that a filter has since moved to an alias or to the quarantine is delivered once more.
-        let last_sent = &self.parts[&handle.id];
-        let is_outstanding =
-            |text: &&String| handle.is_current && ack.unacked.is_none() && last_sent.contains(*text);
+        let is_outstanding = |text: &&String| {
+            handle.is_current && ack.unacked.is_none() && self.parts[&handle.id].contains(*text)
+        };
         let is_stable = |text: &&String| text.starts_with("yes") && !self.kind.is_shared();
         self.completed.extend(handle.shown.values().filter(is_outstanding).filter(is_stable).cloned());
         self.consumer(by).acknowledge(AckKind::Individual, &[ack]).await.unwrap();
@@ -405,6 +419,8 @@ impl World {
         let earlier = self.published.iter().filter(|(_, id)| **id < sought.target);
         self.intended = earlier.map(|(text, _)| text.clone()).collect();
         self.completed.clear();
+        self.reached.clear();
+        self.seeks += 1;
         self.start_again().await;
     }
 
@@ -498,7 +514,10 @@ impl World {
                 self.apps.iter_mut().for_each(|app| app.client = None);
                 self.handles.iter_mut().for_each(|handle| handle.is_current = false);
                 drop(self.topic);
+                let wanted = self.harness.evaluated.wanted();
                 self.harness = self.harness.restart().await;
+                self.harness.evaluated.set_wanted(wanted);
+                self.harness.bindings.acknowledgements().begin_period(Some(self.generation));
                 self.harness.bindings.replace_controls([self.control.clone()]);
                 self.topic = self.harness.topic("t").await;
                 for which in 0..n_apps {
@@ -564,7 +583,7 @@ proptest! {
     fn ack_completes_only_the_intended_messages(
         kind in prop::sample::select(ALL_KINDS),
         (class, ack_style) in (classes(), ack_styles()),
-        steps in steps(),
+        steps in prop::collection::vec(step(), 10..50),
     ) {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
         runtime.block_on(run_model(kind, class, ack_style, steps));
