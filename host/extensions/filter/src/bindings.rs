@@ -514,8 +514,9 @@ impl Bindings {
 
     /// Replaces the current table. The caller must hold `write_lock`.
     fn publish(&self, table: BindingMap) {
-        let is_same =
-            self.table.load().required().map(|it| &it.binding).eq(table.required().map(|it| &it.binding));
+        let current = self.table.load_full();
+        let is_same = current.required().map(|it| &it.binding).eq(table.required().map(|it| &it.binding))
+            && current.controls == table.controls;
         let findings = Arc::clone(&table.findings);
         if !self.is_draft && table.required().any(|it| !it.binding.except_roles.is_empty()) {
             findings.note_exemptions();

@@ -30,7 +30,7 @@ use crate::bindings::source::{Applicable, ChainSource};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
 use crate::footprint::{Conflict, Link};
-use crate::recovery::RunningRecovery;
+use crate::recovery::{PartitionRecovery, RunningRecovery};
 use crate::required::Policy;
 use crate::retry_topic::{differs_in_retry, holds_copies};
 use crate::shadow::{ShadowHandle, Shadows};
@@ -336,6 +336,16 @@ impl Chain {
     /// Returns whether a [control](crate::control) stops delivery. Verdicts that have had no effect yet are then void.
     pub fn is_held(&self) -> bool {
         matches!(self.blocked, Some(PauseReason::ByOperator { .. } | PauseReason::Rewinding))
+    }
+
+    /// Returns the partition's recovery, once its cursor has been moved.
+    pub fn recovery(&self) -> Option<&PartitionRecovery> {
+        self.recovery.as_ref().filter(|it| !it.holds_delivery())?.partitions.get(self.source.topic()?)
+    }
+
+    /// Returns the id of [that recovery](Self::recovery).
+    pub fn recovery_id(&self) -> Option<u64> {
+        self.recovery().and(self.recovery.as_ref()).map(|recovery| recovery.id)
     }
 
     pub(crate) fn has_same_filters(&self, other: &Self) -> bool {

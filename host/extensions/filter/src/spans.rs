@@ -92,6 +92,19 @@ impl Spans {
         self.bounds.get(after).is_none_or(|bound| bound.position > position).then_some(after % 2 == 1)
     }
 
+    /// Returns its whole entries from `start` on. A span that crosses ledgers yields only those of its last one, because
+    /// the ends of the others are unknown.
+    pub fn entries_from(&self, start: Position) -> impl Iterator<Item = Position> {
+        let passed = self.bounds.partition_point(|bound| *bound <= first_of(start)) / 2;
+        self.bounds.as_chunks::<2>().0[passed..].iter().flat_map(move |[first, end]| {
+            let (first, end) =
+                (if first.index == 0 { first.position } else { next(first.position) }, end.position);
+            let first = first.max(start).max(Position { entry: 0, ..end });
+            let entries = if first < end { first.entry..end.entry } else { 0..0 };
+            entries.map(move |entry| Position { entry, ..end })
+        })
+    }
+
     /// Returns the messages that either has.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
@@ -167,6 +180,10 @@ mod tests {
                 let count = (0..4).filter(|index| has(&a, *index)).count();
                 prop_assert_eq!(left.has_whole(position), [0, 4].contains(&count).then_some(count == 4));
             }
+            let start = Position { ledger: 0, entry: 2 };
+            let whole = a.iter().filter(|(position, index)| index.is_none() && *position >= start);
+            let whole = std::collections::BTreeSet::from_iter(whole.map(|(position, _)| *position));
+            prop_assert_eq!(Vec::from_iter(left.entries_from(start)), Vec::from_iter(whole));
             for spans in results {
                 prop_assert_eq!(serde_json::from_value::<Spans>(serde_json::json!(spans)).unwrap(), spans);
             }

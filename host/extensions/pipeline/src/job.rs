@@ -218,7 +218,11 @@ impl<'a, H: Hooks> Job<'a, H> {
         let Some((recovery, position)) = chain.recovery().zip(self.hooks.position(&task.tag)) else {
             return Some(all.clone());
         };
-        if let Some(is_skipped) = recovery.skips_arriving(position) {
+        // A dry run reads wherever it likes, and so says nothing about the cursor.
+        if self.purpose != EvaluationPurpose::DryRun {
+            recovery.note_arrival(position);
+        }
+        if let Some(is_skipped) = recovery.skips_entry(position) {
             return (!is_skipped).then(|| all.clone());
         }
         let rest =

@@ -190,7 +190,7 @@ async fn pump(
     let mut watchdog = Watchdog::new(limits.keep_alive);
     let mut stopped = std::pin::pin!(stop.cancelled());
     let (mut silent_intervals, mut is_draining, mut large_frame) = (0, false, None);
-    let mut required = gateway.bindings.required_changes();
+    let mut changes = gateway.bindings.urgent_changes();
     relay.read_client(&mut from_client)?;
     loop {
         relay.advance()?;
@@ -259,7 +259,7 @@ async fn pump(
                     return Ok(());
                 }
             },
-            Ok(()) = required.changed() => relay.review_consumers(),
+            Ok(()) = changes.changed() => relay.review_consumers(),
             _ = keep_alive.tick() => {
                 silent_intervals = if is_throttled { 1 } else { silent_intervals + 1 };
                 match silent_intervals {

@@ -3,7 +3,7 @@
 //! | Module | Purpose |
 //! | --- | --- |
 //! | `memory` | Accounting for held entries |
-//! | `queue`, `numbering`, `batch_form`, `acks`, `confirmation` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
+//! | `queue`, `numbering`, `batch_form`, `acks`, `confirmation`, `compaction` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
 //! | `subscriptions`, `properties`, `stored_filter`, `evaluation`, `witness`, `advice`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
 //! | `admission`, `filtered`, `consumer` | A consumer |
 //! | `departures` | Forgetting subscriptions that have been deleted |
@@ -12,6 +12,7 @@ pub(crate) mod acks;
 pub(crate) mod admission;
 pub(crate) mod advice;
 pub(crate) mod batch_form;
+mod compaction;
 mod confirmation;
 pub(crate) mod consumer;
 pub(crate) mod dead_letter;

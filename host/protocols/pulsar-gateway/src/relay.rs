@@ -36,7 +36,6 @@ use self::watch::{WatchEvent, Watchers};
 use crate::Gateway;
 use crate::cluster::index_acks::IndexAckSupport;
 use crate::cluster::lookup;
-use crate::delivery::acks::position;
 use crate::delivery::admission::Admitted;
 use crate::delivery::consumer::Consumer;
 use crate::delivery::filtered::ConsumerEvent;
@@ -282,8 +281,8 @@ impl Relay {
             Command::Ack(ack) => return self.acknowledge(ack, bytes),
             Command::Seek(seek) => return self.seek(seek),
             Command::RedeliverUnacknowledgedMessages(request) => {
-                if let Some(filtered) = self.filtered(request.consumer_id) {
-                    filtered.redeliver(&request.message_ids.iter().map(position).collect::<Vec<_>>());
+                if self.filtered(request.consumer_id).is_some_and(|filtered| !filtered.redeliver(&request)) {
+                    return;
                 }
             }
             _ => {}

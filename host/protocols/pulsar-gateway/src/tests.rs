@@ -4,6 +4,7 @@
 mod admission;
 mod bypasses;
 mod consumer;
+mod controls;
 mod damage;
 mod dead_letter;
 mod evaluation;

@@ -115,9 +115,9 @@ impl Bindings {
         Policy::of(self.table.load().required_of(source).into_iter(), None)
     }
 
-    /// Returns a receiver that is notified when any required binding changes. A consumer that is closed only at its
-    /// next message could miss that message.
-    pub fn required_changes(&self) -> watch::Receiver<()> {
+    /// Returns a receiver that is notified when any required binding or [control](crate::control) changes. A consumer
+    /// that is closed only at its next message could miss that message, and a paused one has no next message.
+    pub fn urgent_changes(&self) -> watch::Receiver<()> {
         self.table.load().findings.changes.subscribe()
     }
 

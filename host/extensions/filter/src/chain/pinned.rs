@@ -146,7 +146,7 @@ impl Pinned {
 
     /// Returns the partition's recovery, which skips messages before any filter sees them.
     pub fn recovery(&self) -> Option<&PartitionRecovery> {
-        self.chain.recovery.as_ref()?.partitions.get(self.chain.source.topic()?)
+        self.chain.recovery()
     }
 
     /// Returns a native library that this chain calls, unless `other` calls it with the same configuration and tables.

@@ -168,6 +168,16 @@ impl AckMemory {
         self.add(&self.subscription(partition, subscription), [(position, indexes)]);
     }
 
+    /// Forgets a subscription that has been deleted, because its name may be used again.
+    pub fn forget(&self, partition: &TopicName, subscription: &str) {
+        let (mut all, key) = (self.subscriptions.lock(), (partition.clone(), subscription.to_owned()));
+        let Some(memory) = all.get(&key) else { return };
+        while self.drop_oldest_block(&mut memory.lock()).is_some() {}
+        if !is_needed(memory) {
+            all.remove(&key);
+        }
+    }
+
     /// Returns the messages that have been acknowledged.
     pub fn recall(&self, partition: &TopicName, subscription: &str, since: Since) -> MessageSet {
         let found = self.find(partition, subscription);

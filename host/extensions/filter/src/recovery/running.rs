@@ -135,14 +135,24 @@ impl PartitionRecovery {
         self.skipped.contains(message) || self.scattered.contains(message)
     }
 
-    /// Returns whether it skips all messages of an entry that the broker has sent (`Some(true)`), or none (`Some(false)`).
+    /// Notes an entry that the subscription's cursor has yielded.
     ///
-    /// An entry from before the start shows that someone has reset the cursor. Nothing is skipped from then on.
-    pub fn skips_arriving(&self, position: Position) -> Option<bool> {
+    /// One from before the start shows that someone has reset the cursor. Nothing is skipped from then on.
+    pub fn note_arrival(&self, position: Position) {
         if position < self.start {
             self.seen.0.was_reset.store(true, Ordering::Relaxed);
         }
-        if self.was_reset() || position >= self.end {
+    }
+
+    /// Like [`skips_entry`](Self::skips_entry), after it has [noted the arrival](Self::note_arrival).
+    pub fn skips_arriving(&self, position: Position) -> Option<bool> {
+        self.note_arrival(position);
+        self.skips_entry(position)
+    }
+
+    /// Returns whether it skips all messages of an entry (`Some(true)`), or none (`Some(false)`).
+    pub fn skips_entry(&self, position: Position) -> Option<bool> {
+        if self.was_reset() || !(self.start..self.end).contains(&position) {
             return Some(false);
         }
         match self.skipped.has_whole(position) {

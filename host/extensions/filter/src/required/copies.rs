@@ -49,7 +49,7 @@ pub(crate) struct Findings {
     had_exemptions: AtomicBool,
     /// The number of findings.
     pub(crate) count: AtomicU64,
-    /// Notified of each, and when a required binding changes.
+    /// Notified of each, and when a required binding or a control changes.
     pub(crate) changes: watch::Sender<()>,
 }
 

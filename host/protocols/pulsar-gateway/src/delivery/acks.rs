@@ -8,12 +8,14 @@
 mod batch;
 mod events;
 mod grouping;
+mod remembering;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use weir_filter::recovery::ConsumerAcks;
 use weir_pipeline::Indexes;
 use weir_types::Position;
 use weir_wire::pulsar::command::{
@@ -66,6 +68,8 @@ pub(crate) struct Acks {
     /// Entries that the client needs again, in a numbering that it can acknowledge, and whether it needs all.
     returned: Vec<Position>,
     returns_all: bool,
+    /// Present if its acknowledgements are remembered for a recovery.
+    memory: Option<ConsumerAcks>,
 }
 
 impl Default for Acks {
@@ -93,6 +97,7 @@ impl Acks {
             rejections: Vec::new(),
             returned: Vec::new(),
             returns_all: false,
+            memory: None,
         }
     }
 
@@ -200,6 +205,7 @@ impl Acks {
         if is_refused || ack.message_id.is_empty() {
             return (to_broker, response(&ack, is_refused));
         }
+        self.remember_acknowledgement(&ack);
         to_broker.push(ack);
         (to_broker, None)
     }

@@ -362,6 +362,12 @@ impl FormChooser {
         self.subscriber.shares_subscription
     }
 
+    /// Returns whether the client may acknowledge messages of this entry that the application never gets. After a seek, Go
+    /// does so with everything up to the sought message.
+    pub(super) fn may_drop_unseen(&self, position: Position) -> bool {
+        self.subscriber.resume_points.iter().any(|point| position <= point.position)
+    }
+
     pub(super) fn is_filtered(&self) -> bool {
         self.state != State::Unfiltered
     }

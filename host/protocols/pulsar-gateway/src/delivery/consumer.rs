@@ -2,7 +2,8 @@
 //!
 //! Until a filter covers it, its frames are relayed, and only its permits and cumulative acknowledgements are noted.
 //! From then on it is filtered until it closes, even if the binding is removed, because the client may still hold rewritten
-//! batches. For the same reason, it is filtered from the start if its subscription has ever had such batches.
+//! batches. For the same reason, it is filtered from the start if its subscription has ever had such batches. It also is if
+//! this instance remembers acknowledgements of its subscription, so that a recovery after an unbind repeats nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use weir_filter::observations::Behaviour;
-use weir_filter::{Chain, Policy, TopicSchedule};
+use weir_filter::{Policy, TopicSchedule};
 use weir_pipeline::{ConsumerIdentity, ResumePoint};
 use weir_pulsar_common::frames::properties;
 use weir_pulsar_common::{ClientKind, Masking, RequestError};
@@ -22,6 +23,7 @@ use weir_wire::pulsar::{FRAME_PADDING, Limits};
 use super::acks::{Acks, Event, position};
 use super::admission::Admission;
 use super::batch_form::Subscriber;
+use super::compaction::PassedOver;
 use super::evaluation::Evaluator;
 use super::filtered::Filtered;
 use super::memory::Memory;
@@ -50,7 +52,7 @@ pub(crate) struct Consumer {
     /// Moves to `filtered` when that starts.
     acks: Acks,
     request: Box<CommandSubscribe>,
-    /// Whether the required bindings have changed since its admission, or a change of its filter needs that. It then gets nothing until it is admitted again.
+    /// Whether the required bindings have changed since its admission, or its filter or a recovery needs that. It then gets nothing until it is admitted again.
     pub(crate) is_outdated: bool,
     /// Whether that [check](Self::recheck) is running.
     is_rechecking: bool,
@@ -60,6 +62,10 @@ pub(crate) struct Consumer {
     pub(crate) relayed_permits: i64,
     /// Whether an individual and a cumulative acknowledgement have been [observed](Self::observe).
     observed_acks: [bool; 2],
+    /// Whether the broker passes over only those entries that compaction has removed. It also would for key ranges.
+    follows_compaction: bool,
+    /// The id of the recovery that was delivering when such a consumer subscribed.
+    first_recovery: Option<u64>,
     filtered: Option<Box<Filtered>>,
 }
 
@@ -91,6 +97,9 @@ impl Consumer {
             reads_compacted: request.read_compacted(),
             record: None,
         };
+        let follows_compaction = request.read_compacted() && request.key_shared_meta.is_none();
+        let recovery = follows_compaction.then(|| gateway.bindings.recovery(&topic, &request.subscription));
+        let first_recovery = recovery.flatten().filter(|it| !it.holds_delivery()).map(|it| it.id);
         (request.schema, request.key_shared_meta) = (None, None);
         let (id, serial) = (request.consumer_id, NEXT_SERIAL.fetch_add(1, Ordering::Relaxed));
         Ok(Self {
@@ -118,6 +127,8 @@ impl Consumer {
             generation: None,
             relayed_permits: 0,
             observed_acks: [false; 2],
+            follows_compaction,
+            first_recovery,
             filtered: None,
         })
     }
@@ -275,18 +286,26 @@ impl Consumer {
                 let subscription = self.admission.has_record.then_some(name.as_str());
                 gateway.bindings.observations().add_filtered(chain, &self.topic, subscription);
             }
+            // A pause alone delivers nothing, and so is no reason to remember.
+            let acknowledgements = gateway.bindings.acknowledgements();
+            let is_remembered = self.admission.has_record
+                && (chain.as_ref().is_some_and(|chain| !chain.is_held())
+                    || acknowledgements.knows(&self.topic, name));
+            let needs_queue = needs_queue || chain.is_some() || is_remembered;
             if self.filtered.is_none()
-                && (chain.is_some() || self.is_outdated || needs_queue || self.may_hold_rewritten(gateway))
+                && (needs_queue || self.is_outdated || self.may_hold_rewritten(gateway))
             {
                 self.start_filtering(gateway, memory);
             }
             if let Some(filtered) = &mut self.filtered {
-                let is_held =
-                    |chain: &Option<Arc<Chain>>| chain.as_ref().is_some_and(|chain| chain.is_held());
-                if is_held(&chain) && !is_held(&filtered.chain) {
-                    filtered.evaluate_again();
+                if is_remembered {
+                    filtered
+                        .acks
+                        .follow(|| acknowledgements.consumer(&self.topic, &self.request.subscription));
                 }
-                filtered.chain = chain.map(|chain| filtered.evaluator.subscription.share(chain));
+                filtered.set_chain(chain);
+                self.is_outdated |=
+                    self.follows_compaction && self.admission.has_record && filtered.misses_removed_entries();
                 filtered.report(Event::Filtered(filtered.circumstances()));
                 if leaves_filter {
                     self.is_outdated |= filtered.leave_stored_filter();
@@ -371,6 +390,7 @@ impl Consumer {
             self.relayed_permits,
             Arc::clone(memory),
         );
+        filtered.passed_over = self.first_recovery.map(PassedOver::new);
         // Only durable subscriptions of persistent topics have a limit of unacknowledged messages.
         if !self.admission.has_record {
             filtered.report(Event::IndexAckSupport(false));

@@ -77,6 +77,9 @@ impl Gateway {
     /// now is removed by a later check. `is_new` if it had the subscription until just before.
     pub(crate) async fn forget_subscription(&self, topic: &TopicName, name: &str, is_new: bool) {
         self.bindings.observations().forget(topic, name);
+        if is_new {
+            self.bindings.acknowledgements().forget(topic, name);
+        }
         let (key, now) = ((topic.clone(), name.to_owned()), Instant::now());
         self.subscriptions.remove_unused(topic, name);
         let (left, deleted) = {

@@ -1,5 +1,7 @@
 //! A filtered consumer: starts the jobs that its queue asks for, and sends the frames that result.
 
+mod controls;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -17,8 +19,10 @@ use weir_wire::pulsar::command::{
     CommandAck, CommandFlow, CommandGetLastMessageIdResponse, CommandRedeliverUnacknowledgedMessages,
 };
 
+use self::controls::recovery_of;
 use super::acks::{Acks, Effects, Event, MAX_IDS, individual, position, whole};
 use super::batch_form::Circumstances;
+use super::compaction::PassedOver;
 use super::confirmation::Confirmation;
 use super::evaluation::Evaluator;
 use super::memory::{Memory, Shortage};
@@ -69,6 +73,10 @@ pub(crate) struct Filtered {
     is_busy: bool,
     surplus: Surplus,
     confirmation: Confirmation,
+    /// Present if it reads the compacted topic, and has subscribed during the current recovery.
+    pub(super) passed_over: Option<PassedOver>,
+    /// The highest epoch in the client's redelivery requests.
+    epoch: Option<u64>,
     /// Whether to ask for the topic's end, so that the next confirmation covers it.
     wants_end: bool,
     /// When to ask the broker for its positions next.
@@ -140,6 +148,8 @@ impl Filtered {
             tail_warning: None,
             surplus: Surplus::None,
             confirmation: Confirmation::default(),
+            passed_over: None,
+            epoch: None,
             wants_end: false,
             positions_due: None,
             last_entry: None,
@@ -158,6 +168,7 @@ impl Filtered {
         if self.acks.keeps_rewritten() {
             self.notice_changes(now);
         }
+        self.note_arrival(entry.position());
         self.confirmation.exists(entry.position(), entry.messages, now);
         let (chunk, form) = self.classify(&entry);
         self.queue.receive(entry, chunk, form, now);
@@ -204,12 +215,6 @@ impl Filtered {
     /// Returns the commands that replace an acknowledgement.
     pub(crate) fn acknowledge(&mut self, ack: CommandAck) -> Effects {
         self.report(Event::Acknowledged(ack, self.circumstances()))
-    }
-
-    /// Prepares for a redelivery of these entries, or without any, of all.
-    pub(crate) fn redeliver(&mut self, positions: &[Position]) {
-        self.queue.redeliver(positions);
-        self.report(Event::RedeliveryRequested(positions));
     }
 
     pub(crate) fn set_active(&mut self, is_active: bool) {
@@ -400,7 +405,9 @@ impl Filtered {
             self.queue.has_slow_letters = true;
         }
         self.account();
+        self.forward_postponed(to_broker);
         self.request_redeliveries(to_broker);
+        self.acknowledge_removed(to_broker);
         if let Some(work) = self.queue.work(now) {
             let evaluator = Arc::clone(&self.evaluator);
             let chain = self.chain.clone();
@@ -452,6 +459,7 @@ impl Filtered {
             self.confirmation.next_timer(),
             self.surplus.held_until(now),
             self.letters_due,
+            self.has_deferred_commands().then(|| now + POLL_INTERVAL),
         ];
         if let Some(due) = timers.into_iter().flatten().min().filter(|_| !self.running.timer) {
             self.running.timer = true;
@@ -596,7 +604,7 @@ impl Filtered {
         if self.surplus.held_until(now).is_some() {
             return;
         }
-        let metrics = &self.evaluator.gateway.metrics;
+        let (metrics, recovery) = (&self.evaluator.gateway.metrics, recovery_of(self.chain.as_ref()));
         self.queue.deliver(|delivery| {
             // An entry in the output no longer counts towards the limits.
             if to_client.is_backed_up() {
@@ -608,6 +616,7 @@ impl Filtered {
                 return None;
             }
             let (command, permits) = self.acks.deliver(delivery, now)?;
+            self.acks.show(delivery, recovery);
             if let (ClientKind::Cpp(_), Layout::Masked { .. }, 1..) =
                 (self.client, delivery.layout, command.redelivery_count())
             {
@@ -626,6 +635,7 @@ impl Filtered {
     fn answer_broker(&mut self, to_broker: &mut Outbound, now: Instant) {
         let consumer_id = self.evaluator.consumer.0;
         let mut output = self.queue.output(now);
+        self.note_finished(&output.rejected);
         output.rejected.append(&mut self.acks.take_rejections());
         let mut rejected = output.rejected.into_iter();
         while !rejected.as_slice().is_empty() {
@@ -635,7 +645,8 @@ impl Filtered {
             to_broker.send(self.redelivery(returned));
         }
         self.unsent_permits = self.unsent_permits.saturating_add(output.permits);
-        if self.unsent_permits > 0 && !self.running.index_acks && !self.confirmation.is_full() {
+        let must_wait = self.running.index_acks || self.confirmation.is_full() || self.queue.is_suspended();
+        if self.unsent_permits > 0 && !must_wait {
             to_broker
                 .send(CommandFlow { consumer_id, message_permits: std::mem::take(&mut self.unsent_permits) });
         }

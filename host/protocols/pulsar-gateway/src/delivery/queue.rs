@@ -16,6 +16,7 @@ mod failures;
 mod held;
 mod permits;
 mod rewind;
+mod suspension;
 #[cfg(test)]
 mod tests;
 mod work;
@@ -44,6 +45,7 @@ use held::{Held, Stage, Treatment};
 pub(crate) use held::{Received, Waiting, charged};
 use permits::Permits;
 use rewind::Rewinds;
+use suspension::Suspension;
 use work::Runs;
 pub(crate) use work::{Tasks, Work};
 
@@ -158,6 +160,7 @@ pub(crate) struct Queue {
     traits: ChainTraits,
     failures: Failures,
     rewinds: Rewinds,
+    suspension: Suspension,
     shortage: Shortage,
     /// The permits of the entries that will use up the client's.
     queued: i64,
@@ -191,6 +194,7 @@ impl Queue {
             traits: ChainTraits::default(),
             failures: Failures::default(),
             rewinds: Rewinds::default(),
+            suspension: Suspension::default(),
             shortage: Shortage::None,
             queued: 0,
             bytes: 0,
@@ -413,6 +417,7 @@ impl Queue {
     pub(crate) fn deliver(&mut self, mut send: impl FnMut(&Delivery) -> Option<u32>) {
         let barrier = if self.is_ordered() { self.held.iter().next().map(|(id, _)| id) } else { self.stop() };
         while (self.permits.may_deliver() || self.sheds_surplus())
+            && !self.suspension.awaits_all()
             && let Some(first) = self.ready.first_entry()
             && barrier.is_none_or(|barrier| *first.key() < barrier)
             && let Some(permits) = send(first.get())

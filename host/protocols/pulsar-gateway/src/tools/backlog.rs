@@ -30,6 +30,8 @@ pub(crate) struct Letter {
     pub(crate) entry: StoredEntry,
     /// The message, which for a chunked one is its first chunk.
     pub(crate) origin: Origin,
+    /// The partition and the entry or message that it copies, which for a chunked message is this letter's chunk.
+    pub(crate) source: (TopicName, Origin),
     /// Whether no earlier letter of the backlog belongs to the same message.
     pub(crate) is_first: bool,
     pub(crate) record: Quarantined,
@@ -161,6 +163,7 @@ impl<'a> Backlog<'a> {
         if topic.domain() == Domain::NonPersistent {
             origin = (entry.position, None);
         }
+        let source = (topic.clone(), origin);
         if let Some(chunk) = self.gateway.decoder.delivery_metadata(&entry.bytes).chunk {
             let first = self.chunked.entry(chunk.message).or_insert(origin);
             if chunk.is_first {
@@ -182,7 +185,7 @@ impl<'a> Backlog<'a> {
             reason: take(property::REASON),
             ..Quarantined::default()
         };
-        Some(Letter { entry, origin, is_first: self.seen.insert(origin), record, properties })
+        Some(Letter { entry, origin, source, is_first: self.seen.insert(origin), record, properties })
     }
 }
 
@@ -226,6 +229,7 @@ mod tests {
             let letter = Letter {
                 entry: StoredEntry { position, messages: 1, bytes: bytes::Bytes::new() },
                 origin: (position, None),
+                source: (TopicName::new("t").unwrap(), (position, None)),
                 is_first: true,
                 record: Quarantined { reason: reason.to_owned(), ..Quarantined::default() },
                 properties: BTreeMap::from([(property.to_owned(), "true".to_owned())]),

@@ -11,7 +11,7 @@ use weir_filter::Spans;
 use weir_inspect::ToolError;
 use weir_model::{Quarantined, QuarantinedMessage};
 use weir_pulsar_common::RequestError;
-use weir_types::{Position, TopicName};
+use weir_types::{Domain, Position, TopicName};
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{
     Command, CommandAck, CommandCloseConsumer, CommandGetTopicsOfNamespace, CommandSubscribe,
@@ -142,7 +142,8 @@ impl Gateway {
         .await
     }
 
-    /// Acknowledges all dead letters of a message, or of all messages, and returns the number of messages.
+    /// Acknowledges all dead letters of a message, or of all messages, and returns the number of messages. A recovery
+    /// then skips them.
     ///
     /// # Errors
     /// Fails if the cluster cannot be read, the message is not quarantined, or the dead letters have a consumer.
@@ -155,7 +156,8 @@ impl Gateway {
     ) -> Result<u64, ToolError> {
         self.run_tool(async {
             let is_selected = |letter: &Letter| message.is_none_or(|message| letter.has(message));
-            match (self.drop_selected(topic, subscription, is_selected).await?, message) {
+            let remember = |source| self.remember_dropped(subscription, source);
+            match (self.drop_selected(topic, subscription, is_selected, remember).await?, message) {
                 (None | Some(0), Some(message)) => Err(not_quarantined(topic, subscription, message)),
                 (Some(messages), _) => Ok(messages),
                 (None, None) => self.ensure_exists(topic, Some(subscription)).await.map(|()| 0),
@@ -194,28 +196,39 @@ impl Gateway {
         letters: &Spans,
     ) -> Result<(), ToolError> {
         let is_selected = |letter: &Letter| letters.has_whole(letter.entry.position) == Some(true);
-        self.run_tool(Box::pin(self.drop_selected(topic, subscription, is_selected))).await.map(drop)
+        self.run_tool(Box::pin(self.drop_selected(topic, subscription, is_selected, drop))).await.map(drop)
     }
 
-    /// Returns the number of messages, or `None` if the subscription has no dead-letter topic.
+    /// Remembers that an operator has removed a dead letter, like a consumer's acknowledgement.
+    fn remember_dropped(&self, subscription: &str, (partition, (position, index)): (TopicName, Origin)) {
+        if partition.domain() == Domain::Persistent {
+            self.bindings.acknowledgements().add_dropped(&partition, subscription, position, index);
+        }
+    }
+
+    /// Returns the number of messages, or `None` if the subscription has no dead-letter topic. `on_dropped` gets the
+    /// [source](Letter::source) of each letter that is gone.
     async fn drop_selected(
         &self,
         topic: &TopicName,
         subscription: &str,
         is_selected: impl Fn(&Letter) -> bool,
+        on_dropped: impl Fn((TopicName, Origin)),
     ) -> Result<Option<u64>, ToolError> {
         let mut backlog = Backlog::open(self, topic, subscription).await?;
-        let (mut positions, mut messages) = (Vec::new(), 0);
+        let (mut positions, mut sources, mut messages) = (Vec::new(), Vec::new(), 0);
         while let Some(letter) = backlog.next().await? {
             if is_selected(&letter) {
                 positions.push(letter.entry.position);
                 messages += u64::from(letter.is_first);
+                sources.push(letter.source);
             }
         }
         let complete = backlog.ensure_complete();
         let Some(letters) = backlog.into_topic() else { return Ok(None) };
         if !positions.is_empty() {
             Acknowledger::open(&self.cluster, letters).await?.acknowledge(&positions).await?;
+            sources.into_iter().for_each(on_dropped);
             self.measure_quarantines_soon();
         }
         complete.map_err(|error| ToolError::TooMany(format!("dropped {messages} messages, but {error}")))?;

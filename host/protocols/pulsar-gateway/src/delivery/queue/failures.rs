@@ -177,8 +177,8 @@ impl Queue {
 
     /// Returns the reason why the consumer does not receive some or all of its messages.
     pub(crate) fn pause_status(&self) -> Option<PauseStatus> {
-        match &self.pause {
-            Some(pause) => Some(pause.status.clone()),
+        match self.suspension.status.as_ref().or(self.pause.as_ref().map(|pause| &pause.status)) {
+            Some(status) => Some(status.clone()),
             None => self.reader_stop().or_else(|| self.wait_reason().map(PauseStatus::waiting)),
         }
     }

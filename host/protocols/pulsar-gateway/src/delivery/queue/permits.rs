@@ -89,6 +89,7 @@ impl Queue {
         let for_client = |bytes| Demand::ForClient { queued: self.queued, bytes, scans_ahead };
         let least = if active == 0 { ONE_MESSAGE } else { 0 };
         match self.shortage {
+            _ if self.is_suspended() => Demand::Nothing,
             _ if self.is_sampling() => Demand::Ahead { bytes: ONE_MESSAGE },
             _ if self.has_discarded || (is_stalled && self.bytes >= self.max_stalled_bytes()) => {
                 Demand::Nothing

@@ -52,7 +52,9 @@ impl Gateway {
                     // Subscribing before reading keeps a concurrent request from releasing the same messages.
                     let acknowledger = Acknowledger::open(&self.cluster, letters).await?;
                     let backlog = Backlog::open(self, topic, subscription).await?;
-                    release(backlog, message, Target::new(self, destination).await?, acknowledger).await?
+                    let target = Target::new(self, destination).await?;
+                    let remember = |source| self.remember_dropped(subscription, source);
+                    release(backlog, message, target, acknowledger, remember).await?
                 }
                 None => self
                     .ensure_exists(topic, Some(subscription))
@@ -98,6 +100,7 @@ async fn release(
     message: Option<Origin>,
     mut target: Target<'_>,
     acknowledger: Acknowledger,
+    on_dropped: impl Fn((TopicName, Origin)),
 ) -> Result<QuarantineChanged, ToolError> {
     let (mut assembly, mut letters, mut sent) = (Assembly::default(), Vec::new(), Ok(()));
     let mut damaged = BTreeSet::new();
@@ -109,7 +112,7 @@ async fn release(
                 damaged.insert(letter.record.id);
             }
             Ok(Some(letter)) => {
-                letters.push((letter.origin, letter.entry.position));
+                letters.push((letter.origin, letter.entry.position, letter.source.clone()));
                 if sent.is_ok()
                     && let Some(entries) = assembly.add(&letter)
                 {
@@ -121,12 +124,13 @@ async fn release(
         }
     };
     let confirmed = target.finish().await;
-    let released = letters.iter().filter(|(origin, _)| target.stored.contains(origin));
-    let positions: Vec<_> = released.map(|(_, position)| *position).collect();
+    letters.retain(|(origin, ..)| target.stored.contains(origin));
+    let positions: Vec<_> = letters.iter().map(|(_, position, _)| *position).collect();
     let messages = target.stored.len() as u64;
     acknowledger.acknowledge(&positions).await.map_err(|error| {
         ToolError::Cluster(format!("published {messages} messages, but they are still quarantined: {error}"))
     })?;
+    letters.into_iter().for_each(|(.., source)| on_dropped(source));
     let warnings = Vec::from_iter(target.warning);
     let partly = |error: &dyn std::fmt::Display| {
         [&[format!("released {messages} messages, but {error}")], &warnings[..]].concat().join("; ")
