@@ -129,7 +129,7 @@ impl Survey {
             }
             Err(Setback::Refused(error)) => {
                 let message = format!(
-                    "the admin API refuses the gateway, which then ignores stored filters: {}",
+                    "the admin API refuses the gateway, which can then read stored filters only with the consumers' tokens: {}",
                     error.text
                 );
                 findings.add(Error, ADMIN_URL, message, CHECK_CREDENTIALS);

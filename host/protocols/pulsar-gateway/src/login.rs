@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use tokio::sync::watch;
 use tokio::time::{Sleep, sleep};
 use weir_auth::{AuthError, Authenticator, Caller};
 use weir_pulsar_common::RequestError;
@@ -49,6 +50,8 @@ pub(super) struct Login {
     pub(super) role: Option<Arc<str>>,
     /// The credentials for brokers, with the client's latest token.
     pub(super) credentials: Credentials,
+    /// A copy of them, for tasks that outlast a token.
+    published: watch::Sender<Credentials>,
     /// Ends when the token expires, or when the answer to the gateway's challenge is overdue.
     timer: Option<Pin<Box<Sleep>>>,
     is_challenged: bool,
@@ -109,6 +112,7 @@ impl Policy {
             peer,
             timer: expiry_timer(&caller),
             role: caller.role,
+            published: watch::Sender::new(credentials.clone()),
             credentials,
             is_challenged: false,
             broker_is_waiting: false,
@@ -145,6 +149,11 @@ impl Policy {
 }
 
 impl Login {
+    /// Returns the credentials in a form that follows each refresh of the token.
+    pub(super) fn watch_credentials(&self) -> watch::Receiver<Credentials> {
+        self.published.subscribe()
+    }
+
     /// Records that the broker has challenged the client.
     pub(super) fn broker_challenged(&mut self) {
         self.broker_is_waiting = true;
@@ -210,6 +219,7 @@ impl Login {
                 Presenter::Client => connect.auth_data.clone_from(auth_data),
                 Presenter::Gateway => connect.original_auth_data = auth_data.as_deref().map(text),
             }
+            self.published.send_replace(self.credentials.clone());
         }
         Ok(response)
     }

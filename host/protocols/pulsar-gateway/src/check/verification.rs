@@ -93,7 +93,7 @@ impl Gateway {
             // Pulsar refuses this request to no role, so something else has answered.
             Ok(Err(Setback::Refused(error))) if has_credentials && must_answer => {
                 return Err(format!(
-                    "gateway.pulsar-admin-url refuses the gateway, which would ignore stored filters: {}",
+                    "gateway.pulsar-admin-url refuses the gateway, which could read stored filters only with the consumers' tokens: {}",
                     error.text
                 ));
             }

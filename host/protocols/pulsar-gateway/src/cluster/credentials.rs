@@ -53,6 +53,11 @@ pub(crate) struct Identity {
 }
 
 impl Credentials {
+    /// Returns whether a request to the admin API can present them: as a token, or as the role for which the gateway acts.
+    pub(crate) fn can_use_admin_api(&self) -> bool {
+        self.presenter == Presenter::Gateway || self.connect.auth_method_name() == TOKEN_METHOD
+    }
+
     pub(crate) fn identity(&self, role: Option<Arc<str>>) -> Identity {
         let connect = &self.connect;
         let texts = [

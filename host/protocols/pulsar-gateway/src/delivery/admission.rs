@@ -22,8 +22,8 @@ use weir_state::{Mark, Record};
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{CommandSubscribe, KeyValue, ServerError, SubType};
 
-use super::properties::{PATIENCE, StoredProperties, find_properties, is_denied};
-use super::stored_filter::{FilterState, SubscriptionFilter, admit};
+use super::properties::{ConsumerCredentials, PATIENCE, StoredProperties, find_properties, is_denied};
+use super::stored_filter::{FilterState, SubscriptionFilter, admit, warn_of_denial};
 use crate::Gateway;
 use crate::cluster::{unavailable, until};
 
@@ -50,6 +50,8 @@ pub(crate) struct Admission {
     pub(crate) has_record: bool,
     /// Present if it has a record, once the broker has accepted the consumer.
     pub(crate) stored: Option<Arc<StoredProperties>>,
+    /// Keeps the consumer's credentials available to the reads of `stored`.
+    credentials: Option<Arc<ConsumerCredentials>>,
     pub(crate) role: Option<Arc<str>>,
     /// The required bindings, as they applied to the role when it subscribed.
     pub(crate) policy: Policy,
@@ -81,6 +83,7 @@ impl Admission {
             is_exclusive: request.sub_type() == SubType::Exclusive,
             has_record: is_durable,
             stored: None,
+            credentials: None,
             role,
             policy,
             stores: false,
@@ -159,8 +162,11 @@ impl Admission {
     }
 
     /// Notes that the broker has accepted the consumer.
-    pub(crate) fn accept(&mut self, gateway: &Gateway) {
-        self.stored = self.has_record.then(|| StoredProperties::of(gateway, &self.topic, &self.subscription));
+    pub(crate) fn accept(&mut self, gateway: &Gateway, credentials: ConsumerCredentials) {
+        if self.has_record {
+            let stored = self.stored.insert(StoredProperties::of(gateway, &self.topic, &self.subscription));
+            stored.allow_reads_as(self.credentials.insert(Arc::new(credentials)));
+        }
     }
 
     /// Returns whether the subscription must record which role it serves. That of a reader ends with the reader.
@@ -304,13 +310,15 @@ impl Admission {
             (Some(Some(known)), text) if text.as_ref().is_none_or(|text| text == known) => {
                 admit(gateway, topic, known).await.map_or(FilterState::Unusable, FilterState::Stored)
             }
+            (Some(None) | None, _) if is_denied(&error) => {
+                warn_of_denial(topic, subscription, &error);
+                // The filter of a consumer that shares its subscription could reject what the others want.
+                let own = stated.filter(|_| self.is_exclusive);
+                return Ok(own.or_else(|| Some(SubscriptionFilter::new(FilterState::Absent))));
+            }
             (Some(None), Some(_)) if self.is_exclusive => return Ok(stated),
             // The answer may be out of date, so the client must retry instead of giving up.
             (_, Some(_)) => return Err(unavailable(error.text)),
-            _ if is_denied(&error) => {
-                warn!(%topic, subscription, error = error.text, "ignoring any weir.filter of the subscription");
-                return Ok(Some(SubscriptionFilter::new(FilterState::Absent)));
-            }
             (Some(_), None) => FilterState::Absent,
             (None, None) => FilterState::Unknown,
         };

@@ -6,6 +6,7 @@
 
 mod budget;
 mod requests;
+mod rights;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,8 +21,10 @@ use weir_types::{Position, TopicName};
 
 pub(crate) use self::budget::Budget;
 use self::budget::Lane;
-use self::requests::{failure, is_limited, metered, of_subscription, of_topic};
+use self::requests::{failure, is_limited, metered, of_topic};
 pub(crate) use self::requests::{find_properties, is_denied, unanswered};
+pub(crate) use self::rights::ConsumerCredentials;
+use self::rights::Rights;
 use super::departures::Departures;
 use crate::Gateway;
 use crate::cluster::rest::Rest;
@@ -73,6 +76,7 @@ pub(crate) struct StoredProperties {
     reads: watch::Sender<Reads>,
     /// Whether the last successful read has shown a filter.
     has_filter: AtomicBool,
+    rights: Rights,
     departures: Arc<Departures>,
 }
 
@@ -126,7 +130,7 @@ impl SharedTopic {
             return None;
         }
         let mut all = Vec::from_iter(self.subscriptions.lock().iter().filter_map(Weak::upgrade));
-        all.retain(|it| it.reads.borrow().may_share());
+        all.retain(|it| it.reads.borrow().may_share() && !it.rights.are_of_consumer());
         let needed = all.iter().filter(|it| purpose == Purpose::Watch || it.has_filter()).count();
         (purpose == Purpose::Watch || needed > 1).then_some((all, needed))
     }
@@ -170,9 +174,15 @@ impl StoredProperties {
                 name: name.to_owned(),
                 reads: watch::Sender::default(),
                 has_filter: false.into(),
+                rights: Rights::default(),
                 departures: Arc::clone(&gateway.departures),
             }
         })
+    }
+
+    /// Lets reads use a consumer's credentials if the gateway's are denied, until they are dropped.
+    pub(super) fn allow_reads_as(&self, credentials: &Arc<ConsumerCredentials>) {
+        self.rights.add(credentials);
     }
 
     pub(crate) fn has_filter(&self) -> bool {
@@ -313,7 +323,7 @@ impl StoredProperties {
 
     async fn fetch(&self, gateway: &Gateway, lane: Lane) -> Option<Answer> {
         let missing = || failure(unavailable("the cluster's admin API does not know the subscription"));
-        match metered(gateway, lane, of_subscription(&gateway.rest, &self.topic.name, &self.name)).await {
+        match metered(gateway, lane, self.rights.read(&gateway.rest, &self.topic.name, &self.name)).await {
             Err(error) if is_limited(&error) => None,
             found => Some(found.and_then(|found| found.map(Arc::new).ok_or_else(missing))),
         }

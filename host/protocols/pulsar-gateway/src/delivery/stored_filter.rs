@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tracing::warn;
 use weir_filter::Panicked;
 use weir_filter::consumer_filter::{ConsumerFilter, NotAdmitted, text_in};
 use weir_pulsar_common::RequestError;
@@ -71,7 +72,7 @@ impl SubscriptionFilter {
     ) -> Result<Option<Arc<ConsumerFilter>>, RequestError> {
         let properties = match answer {
             Ok(properties) => properties,
-            Err(error) => return self.fail(error),
+            Err(error) => return self.fail((topic, subscription), error),
         };
         let text = text_in(&properties);
         let state = match (self.state(), text) {
@@ -93,18 +94,34 @@ impl SubscriptionFilter {
         Ok(state.into_filter())
     }
 
-    fn fail(&self, error: RequestError) -> Result<Option<Arc<ConsumerFilter>>, RequestError> {
+    fn fail(
+        &self,
+        (topic, subscription): (&TopicName, &str),
+        error: RequestError,
+    ) -> Result<Option<Arc<ConsumerFilter>>, RequestError> {
         let mut state = self.0.lock();
         match &*state {
             FilterState::Stored(filter) if !is_denied(&error) => Ok(Some(Arc::clone(filter))),
-            // A gateway without that right serves the subscriptions on which it has never seen a filter.
+            // If nobody has that right, a subscription on which the gateway has never seen a filter is served.
             FilterState::Unknown if is_denied(&error) => {
+                warn_of_denial(topic, subscription, &error);
                 *state = FilterState::Absent;
                 Ok(None)
             }
             _ => Err(error),
         }
     }
+}
+
+/// Warns that a consumer is served although its subscription's properties may not be read.
+pub(super) fn warn_of_denial(topic: &TopicName, subscription: &str, error: &RequestError) {
+    warn!(
+        %topic,
+        subscription,
+        error = error.text,
+        "ignoring any weir.filter of the subscription, which neither the gateway nor a consumer's token may read; only the \
+         filter that an Exclusive consumer states applies"
+    );
 }
 
 /// Checks and configures a filter.

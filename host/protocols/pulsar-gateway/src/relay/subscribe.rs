@@ -165,7 +165,7 @@ impl Relay {
 
     /// Handles the broker's SUCCESS.
     pub(super) fn subscribed(&mut self, mut consumer: Consumer, bytes: &[u8]) {
-        consumer.admission.accept(&self.gateway);
+        consumer.admission.accept(&self.gateway, self.login.watch_credentials());
         if !consumer.admission.has_record && !consumer.admission.needs_role() {
             return self.accept(consumer, bytes);
         }

@@ -43,7 +43,7 @@ impl Secured {
     }
 }
 
-fn with_token(token: &str) -> CommandConnect {
+pub(super) fn with_token(token: &str) -> CommandConnect {
     CommandConnect {
         auth_method_name: Some("token".into()),
         auth_data: Some(token.to_owned().into()),
@@ -51,7 +51,7 @@ fn with_token(token: &str) -> CommandConnect {
     }
 }
 
-fn response(token: &str) -> CommandAuthResponse {
+pub(super) fn response(token: &str) -> CommandAuthResponse {
     let data = AuthData { auth_method_name: Some("token".into()), auth_data: Some(token.to_owned().into()) };
     CommandAuthResponse { response: Some(data), ..Default::default() }
 }

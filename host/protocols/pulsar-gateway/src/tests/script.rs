@@ -354,16 +354,25 @@ impl Script {
 
     /// Answers the next request to the admin API, and returns its first line.
     pub(super) async fn answer_admin(&self, status: u16, body: &str) -> String {
-        answer(soon(self.admin.accept()).await.unwrap().0, status, body).await
+        answer(soon(self.admin.accept()).await.unwrap().0, |_| (status, body)).await
     }
 
     /// Gives every request to the admin API this answer, until the event has happened.
     pub(super) async fn with_admin<T>(&self, status: u16, body: &str, event: impl Future<Output = T>) -> T {
+        self.with_admin_answers(|_| (status, body), event).await
+    }
+
+    /// Like [`with_admin`](Self::with_admin), with an answer that depends on the head of the request.
+    pub(super) async fn with_admin_answers<'a, T>(
+        &self,
+        mut respond: impl FnMut(&str) -> (u16, &'a str),
+        event: impl Future<Output = T>,
+    ) -> T {
         let (mut event, mut result) = (std::pin::pin!(event), None);
         while result.is_none() {
             tokio::select! {
                 value = &mut event => result = Some(value),
-                accepted = self.admin.accept() => drop(answer(accepted.unwrap().0, status, body).await),
+                accepted = self.admin.accept() => drop(answer(accepted.unwrap().0, &mut respond).await),
             }
         }
         result.unwrap()
@@ -384,11 +393,12 @@ impl Script {
     }
 }
 
-async fn answer(socket: TcpStream, status: u16, body: &str) -> String {
+async fn answer<'a>(socket: TcpStream, respond: impl FnOnce(&str) -> (u16, &'a str)) -> String {
     let (mut socket, mut request) = (BufReader::new(socket), String::new());
     while !request.ends_with("\r\n\r\n") {
         assert_ne!(socket.read_line(&mut request).await.unwrap(), 0);
     }
+    let (status, body) = respond(&request);
     let response =
         format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     socket.write_all(response.as_bytes()).await.unwrap();

@@ -1,11 +1,14 @@
-//! A stored filter while the admin API is slow, limited or away, and when the filter changes.
+//! A stored filter while the admin API is slow, limited, away or closed to the gateway, and when the filter changes.
+
+use std::cell::Cell;
 
 use futures_util::future::join_all;
 use serde_json::json;
-use weir_wire::pulsar::command::{CommandSubscribe, SubType};
+use weir_wire::pulsar::command::{CommandAuthChallenge, CommandSubscribe, KeyValue, SubType};
 
 use super::admission::{WANTED, accepted, storing};
-use super::script::{Connection, Script, receive, subscribe};
+use super::login::{response, with_token};
+use super::script::{Connection, Script, connect, receive, subscribe};
 
 /// Returns a consumer for which the gateway has read and applied [`WANTED`].
 async fn filtering(script: &Script, request: CommandSubscribe) -> Connection {
@@ -42,6 +45,69 @@ async fn outage_stops_only_the_deliveries_that_could_complete_a_rejection() {
         (SubType::Exclusive, 503, "503"),
         (SubType::Failover, 429, "httpRequestsMaxPerSecond"),
         (SubType::KeyShared, 403, "403"),
+    ];
+    join_all(cases.map(check)).await;
+}
+
+#[tokio::test]
+async fn consumers_latest_token_reads_what_the_gateway_may_not() {
+    let (script, stored) = (Script::with(|_| {}).await, storing(WANTED));
+    let denied = Cell::new(0);
+    let only_for = |token: &'static str| {
+        let (stored, denied) = (stored.as_str(), &denied);
+        move |request: &str| {
+            if request.contains(&format!("Bearer {token}\r\n")) {
+                return (200, stored);
+            }
+            denied.set(denied.get() + 1);
+            (403, "")
+        }
+    };
+    let mut connection = script.login(with_token("first")).await.0;
+    script.with_admin_answers(only_for("first"), connection.subscribe(subscribe(SubType::Shared))).await;
+    connection.deliver(0, &["other", "wanted"]).await;
+    assert_eq!(script.with_admin_answers(only_for("first"), connection.client.keys()).await, ["wanted"]);
+
+    connection.broker.send(CommandAuthChallenge::default()).await;
+    receive!(connection.client, AuthChallenge);
+    connection.client.send(response("second")).await;
+    receive!(connection.broker, AuthResponse);
+    // The credentials that have worked also serve the reads for another consumer.
+    let mut other = script.login(with_token("third")).await.0;
+    script.with_admin_answers(only_for("second"), other.subscribe(subscribe(SubType::Shared))).await;
+    other.deliver(1, &["other", "wanted"]).await;
+    assert_eq!(script.with_admin_answers(only_for("second"), other.client.keys()).await, ["wanted"]);
+    assert_eq!(denied.get(), 1, "only the gateway's first request");
+
+    // Once they are denied, that consumer's own take over.
+    other.deliver(2, &["other", "wanted"]).await;
+    assert_eq!(script.with_admin_answers(only_for("third"), other.client.keys()).await, ["wanted"]);
+}
+
+#[tokio::test]
+async fn consumer_is_served_if_nobody_may_read_the_stored_filter() {
+    let all = &["other", "wanted"][..];
+    let check = async |(login, kind, is_stated, expected): (_, SubType, bool, &[&str])| {
+        let script = Script::with(|_| {}).await;
+        let mut connection = script.login(login).await.0;
+        let metadata = Vec::from_iter(is_stated.then(|| KeyValue::new("weir.filter", WANTED)));
+        let consume = async {
+            connection.client.send(CommandSubscribe { metadata, ..subscribe(kind) }).await;
+            if is_stated {
+                connection.permit_lookup().await;
+            }
+            connection.accept().await;
+            connection.start(100).await;
+            connection.deliver(0, all).await;
+            connection.client.keys().await
+        };
+        assert_eq!(script.with_admin(403, "", consume).await, expected, "{kind:?}, {is_stated}");
+    };
+    let cases = [
+        (connect(), SubType::Exclusive, false, all),
+        (connect(), SubType::Exclusive, true, &["wanted"][..]),
+        (with_token("denied"), SubType::Exclusive, true, &["wanted"][..]),
+        (with_token("denied"), SubType::Shared, true, all),
     ];
     join_all(cases.map(check)).await;
 }

@@ -89,7 +89,7 @@ pub(super) async fn of_topic(
     Ok(all.map(|(name, stats)| (name, stats.subscription_properties.unwrap_or_default())).collect())
 }
 
-/// Returns whether the gateway lacks the right to read stored filters, which is no outage.
+/// Returns whether a request has lacked the right to read stored filters, which is no outage.
 pub(crate) fn is_denied(error: &RequestError) -> bool {
     error.code == ServerError::AuthorizationError
 }
