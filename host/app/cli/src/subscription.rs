@@ -48,7 +48,7 @@ pub(super) enum Subscription {
         #[arg(long)]
         role: String,
     },
-    /// Delete a subscription and its backlog. Its binding stays.
+    /// Delete a subscription and its backlog, and end its pause. Its binding stays.
     #[command(after_help = "Example:\n  weir subscription delete orders -s urgent")]
     Delete {
         #[command(flatten)]

@@ -38,7 +38,7 @@ impl Admin {
         self.execute(self.call(Method::POST, &[PATH, &["rewind"]].concat(), &query)).await
     }
 
-    /// Stops delivery to a subscription on all instances, until it is resumed. It keeps its backlog.
+    /// Stops delivery to a subscription on all instances, also from its retry topic, until it is resumed. It keeps its backlog.
     ///
     /// # Errors
     /// 404 if the topic or subscription does not exist. See [`AdminError`].
@@ -74,7 +74,7 @@ impl Admin {
         self.execute(self.call(Method::POST, &[PATH, &[action]].concat(), query)).await
     }
 
-    /// Deletes a subscription with its backlog. `force` disconnects its consumers.
+    /// Deletes a subscription with its backlog, and ends its pause. `force` disconnects its consumers.
     ///
     /// # Errors
     /// 404 if the topic or subscription does not exist. 412 if it has consumers. See [`AdminError`].

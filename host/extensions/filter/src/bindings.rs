@@ -27,7 +27,7 @@ use crate::binding::{
 };
 use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
-use crate::control::{Control, Subscriber, subscriber};
+use crate::control::{Control, Subscriber};
 use crate::new_expression::NewExpression;
 use crate::observations::Observations;
 use crate::pattern::TopicPattern;
@@ -394,7 +394,7 @@ impl Bindings {
         policy: &Policy,
         consumer_filter: Option<Arc<ConsumerFilter>>,
     ) -> Option<Arc<Chain>> {
-        let control = self.control(subscriber(topic, subscription));
+        let control = self.control_of_delivery(topic, subscription);
         let empty = || {
             let binding = Binding::new(Target::Topic(topic.base()), Vec::new());
             let binding = Arc::new(Binding { on_failure: OnFailure::Deliver, ..binding });

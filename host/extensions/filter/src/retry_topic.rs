@@ -8,13 +8,37 @@ use weir_types::{Field, TopicName};
 
 use crate::binding::Target;
 
-/// Returns whether this is `TOPIC-SUBSCRIPTION-RETRY` or the older `SUBSCRIPTION-RETRY`, or a partition of one.
+/// The topic whose retries a retry topic holds, by its name.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum RetrySource {
+    /// The base topic of `TOPIC-SUBSCRIPTION-RETRY`.
+    Topic(TopicName),
+    /// The older `SUBSCRIPTION-RETRY` serves all topics of its namespace.
+    Namespace,
+}
+
+/// Returns the start of a retry topic's name, before the subscription: `TOPIC-`, or nothing.
 ///
 /// Source: Pulsar `ConsumerBuilderImpl.subscribeAsync`, and `newConsumer` in the Go client.
+fn retry_prefix<'a>(base: &'a TopicName, subscription: &str) -> Option<&'a str> {
+    let prefix = base.local().strip_suffix("-RETRY")?.strip_suffix(subscription)?;
+    (prefix.is_empty() || prefix.ends_with('-')).then_some(prefix)
+}
+
+/// Returns whether this is `TOPIC-SUBSCRIPTION-RETRY` or the older `SUBSCRIPTION-RETRY`, or a partition of one.
 pub(crate) fn is_retry_topic(topic: &TopicName, subscription: &str) -> bool {
+    retry_prefix(&topic.base(), subscription).is_some()
+}
+
+/// Returns the source of a subscription's retry topic, or of a partition of that.
+pub(crate) fn retry_source(topic: &TopicName, subscription: &str) -> Option<RetrySource> {
     let base = topic.base();
-    let source = base.local().strip_suffix("-RETRY").and_then(|rest| rest.strip_suffix(subscription));
-    source.is_some_and(|source| source.is_empty() || source.ends_with('-'))
+    let Some(source) = retry_prefix(&base, subscription)?.strip_suffix('-') else {
+        return Some(RetrySource::Namespace);
+    };
+    let namespace = base.as_str().strip_suffix(base.local())?;
+    let source = TopicName::new(&format!("{namespace}{source}")).ok()?;
+    Some(RetrySource::Topic(source.base()))
 }
 
 /// Returns the name of a retry or dead-letter topic without its suffix. `-DLT` is that of Spring for Apache Pulsar.

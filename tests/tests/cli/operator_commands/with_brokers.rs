@@ -3,7 +3,9 @@
 use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::weir::Home;
 
-use crate::cli::operator_commands::with_clients::{Site, check_lister, check_messages, check_subscriptions};
+use crate::cli::operator_commands::with_clients::{
+    Site, check_end_of_pause, check_lister, check_messages, check_subscriptions,
+};
 
 impl Site {
     pub(crate) fn gateway(name: &str, configure: impl Fn(Home) -> Home) -> Self {
@@ -18,6 +20,7 @@ fn gateway_messages_are_found_and_subscriptions_rewound() {
     let site = Site::gateway("operator", |home| home);
     check_messages(&site);
     check_subscriptions(&site);
+    check_end_of_pause(&site);
 }
 
 #[test]

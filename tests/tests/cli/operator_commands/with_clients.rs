@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar_cluster::{PulsarCluster, topic_path};
+use weir_tests::python;
 use weir_tests::stock::{self, Client};
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
@@ -165,6 +166,39 @@ pub(crate) fn check_subscriptions(site: &Site) {
     client.subscribe(&topic, "busy", "\t.weir.filter=cel:true");
     expect("consumer-filter", json!(["cel:true", null]));
     site.run(&format!("subscription delete {topic} -s busy --force"), 0);
+}
+
+pub(crate) fn check_end_of_pause(site: &Site) {
+    let topic = &site.create_partitioned("paused");
+    let create = || site.put("paused/subscription/held", &json!({ "ledgerId": -1, "entryId": -1 }));
+    let is_paused = || site.run(&format!("subscription list {topic}"), 0).contains("held is paused");
+    let warning = |line: &str| {
+        let output = site.weir.command(&Vec::from_iter(line.split(' ')));
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    create();
+    site.run(&format!("subscription pause {topic} -s held"), 0);
+    let resumed = warning(&format!("subscription resume {topic}-held-RETRY -s held"));
+    assert!(resumed.contains("it stays paused"), "{resumed}");
+
+    let arguments = [&site.weir.service_url(), topic.as_str(), "held", "--count", "0", "--unsubscribe"];
+    assert_eq!(python::start("consume.py", &arguments).rest()[0]["subscribed"], true);
+    site.refuses(&format!("subscription delete {topic} -s held"), "does not exist");
+    create();
+    assert!(is_paused(), "an unsubscribe keeps the pause");
+    assert_eq!(warning(&format!("subscription delete {topic}-partition-0 -s held")), "");
+    assert!(is_paused(), "the other partition still has the subscription");
+
+    let deleted = warning(&format!("subscription delete {topic} -s held"));
+    assert!(deleted.contains("the pause of the subscription has ended"), "{deleted}");
+    create();
+    assert!(!is_paused());
+}
+
+#[test]
+fn embedded_pause_ends_with_the_deletion_of_its_subscription() {
+    check_end_of_pause(&Site::embedded());
 }
 
 #[test]

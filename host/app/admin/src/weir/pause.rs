@@ -146,11 +146,11 @@ async fn check(admin: &Admin, (target, name): &Subscriber) -> ApiResult<()> {
 /// Stores where the partitions end, now that no instance delivers. A rewind then knows that no consumer holds later entries.
 async fn note_ends(admin: &Admin, subscriber: Subscriber, since: u64) -> ApiResult<()> {
     let (Target::Topic(topic), None) = (&subscriber.0, admin.instance().own_broker) else { return Ok(()) };
-    let end = |partition: TopicName| async move {
+    let end_of = |partition: TopicName| async move {
         let end = admin.backend().positions(&partition, &[]).await?.next_from(Position::MAX);
         Ok::<_, ToolError>((partition, end))
     };
-    let ends = stream::iter(admin.backend().partitions(topic).await?).map(end);
+    let ends = stream::iter(admin.backend().partitions(topic).await?).map(end_of);
     let ends: BTreeMap<_, _> = ends.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
     let edit = move |state: &Bindings| {
         let mut control = state.control(subscriber.clone());
@@ -168,15 +168,15 @@ async fn resume(
     _: NoBody,
 ) -> ApiResult<Changed<StatusCode>> {
     let (admin, subscriber) = (&access.admin, selector.subscriber()?);
-    let (caller, key) = (access.clone(), subscriber.clone());
-    let edit = move |state: &Bindings| {
-        let control = state.control(key.clone());
-        let record =
-            control.pause.is_some().then(|| caller.announcer("subscription.resume", record_of(&key)));
-        Ok((vec![Control { pause: None, ..control }], record.is_some(), record))
-    };
-    let mut changed = change_controls(admin, edit).await?;
-    if !changed.value {
+    let mut changed = end(&access, subscriber.clone()).await?;
+    if let (Target::Topic(topic), name) = &subscriber
+        && let Some(source) = admin.bindings.paused_source(topic, name)
+    {
+        changed.warnings.push(format!(
+            "it stays paused, because this is the retry topic of a paused subscription; run {}",
+            source.resume_command()
+        ));
+    } else if !changed.value {
         check(admin, &subscriber).await?;
         changed.warnings.push(
             "it was not paused by an operator; a pause with another reason ends when its cause is gone"
@@ -184,4 +184,38 @@ async fn resume(
         );
     }
     Ok(changed.map(|_| StatusCode::NO_CONTENT))
+}
+
+/// Ends a pause, and returns whether there was one.
+async fn end(access: &Access, subscriber: Subscriber) -> ApiResult<Changed<bool>> {
+    let caller = access.clone();
+    let edit = move |state: &Bindings| {
+        let control = state.control(subscriber.clone());
+        let record =
+            control.pause.is_some().then(|| caller.announcer("subscription.resume", record_of(&subscriber)));
+        Ok((vec![Control { pause: None, ..control }], record.is_some(), record))
+    };
+    change_controls(&access.admin, edit).await
+}
+
+/// Ends the pause of a subscription that has just been deleted from all partitions, so that a new one of that name is served.
+/// Returns what to tell the operator, if it had a pause.
+pub(super) async fn end_after_deletion(access: &Access, subscriber: Subscriber) -> ApiResult<Option<String>> {
+    let control = access.admin.bindings.control(subscriber.clone());
+    // Any other deletion must also work while the shared state does not.
+    if control.pause.is_none() {
+        return Ok(None);
+    }
+    let changed = end(access, subscriber).await.map_err(|mut error| {
+        error.reason = format!(
+            "the subscription is deleted, but its pause stays: {}; run {}",
+            error.reason,
+            control.resume_command()
+        );
+        error
+    })?;
+    let mut notes = vec!["the pause of the subscription has ended, also on its retry topic".to_owned()];
+    notes.extend(changed.warnings);
+    notes.extend(changed.unconfirmed);
+    Ok(Some(notes.join("; ")))
 }

@@ -10,19 +10,21 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
+use weir_filter::control::subscriber;
 use weir_inspect::ToolError;
 use weir_model::ErrorCode;
 use weir_model::SubscriptionSummary;
 use weir_types::{Domain, TopicName};
 
 use super::attention::{self, Attention, AttentionKind};
-use super::audit;
+use super::{audit, pause};
 use crate::Admin;
 use crate::console::chain::ChainView;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
 use crate::http::route_builder::{Api, get, post};
+use crate::http::warned::Warned;
 use crate::pulsar::lookup::combine_results;
 
 /// Number of partitions that one request works on at a time.
@@ -36,7 +38,7 @@ const ROLES_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn routes() -> Api {
     let methods = get(list, "List the subscriptions of a topic, with their backlogs and filters")
-        .delete(delete, "Delete a subscription from all partitions");
+        .delete(delete, "Delete a subscription from all partitions, and end its pause");
     Api::new().route("/subscriptions", methods).route(
         "/subscriptions/assign",
         post(assign, "Make a subscription serve a role, and those that required bindings treat alike"),
@@ -216,7 +218,7 @@ async fn delete(
     access: Access,
     QueryParams(params): QueryParams<DeleteParams>,
     _: NoBody,
-) -> ApiResult<StatusCode> {
+) -> ApiResult<Warned<StatusCode>> {
     let (admin, DeleteParams { topic, subscription, force }) = (&access.admin, params);
     let partitions = admin.backend().partitions(&topic).await?;
     // Checked first, so that a refusal leaves the subscription on all partitions.
@@ -227,10 +229,14 @@ async fn delete(
     }
     let changes =
         partitions.iter().map(|it| admin.backend().delete_subscription(it, &subscription, force)).collect();
-    let deleted =
-        apply(&access, "subscription.delete", &topic, format!("subscription {subscription:?}"), changes)
-            .await;
-    deleted.inspect(|_| admin.bindings.forget(&topic, &subscription))
+    let detail = format!("subscription {subscription:?}");
+    let status = apply(&access, "subscription.delete", &topic, detail, changes).await?;
+    admin.bindings.forget(&topic, &subscription);
+    // The other partitions still have the subscription, and so keep its pause.
+    if topic.partition().is_some() {
+        return Ok(Warned(status, None));
+    }
+    Ok(Warned(status, pause::end_after_deletion(&access, subscriber(&topic, &subscription)).await?))
 }
 
 async fn assign(
