@@ -22,7 +22,7 @@ pub(super) fn start_maintenance(broker: &Arc<BrokerInner>) {
     spawn("rate sampling", SAMPLE_INTERVAL, |broker, elapsed| {
         broker.loaded(None).iter().for_each(|topic| topic.sample_rates(elapsed));
     });
-    let (mut changes, broker) = (broker.context.bindings.required_changes(), Arc::downgrade(broker));
+    let (mut changes, broker) = (broker.context.bindings.urgent_changes(), Arc::downgrade(broker));
     let follow = stop.child_token().run_until_cancelled_owned(async move {
         while changes.changed().await.is_ok()
             && let Some(broker) = broker.upgrade()
