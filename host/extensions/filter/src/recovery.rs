@@ -5,9 +5,11 @@
 //! | `running` | A recovery as it is stored, and the messages that it skips |
 //! | `memory` | The acknowledgements that this instance remembers |
 //! | `consumer` | The messages that one consumer has been shown, which decide what its acknowledgements mean |
+//! | `entry_map` | A fast map for the entries that a consumer has not acknowledged |
 //! | `message_set` | A compact set of scattered messages |
 
 mod consumer;
+mod entry_map;
 mod memory;
 mod message_set;
 mod running;

@@ -1,14 +1,14 @@
 //! Acknowledgements of one consumer. A client can acknowledge a whole batch of which it has seen a part, or all entries up
 //! to a position. Only the messages that its connection has shown to it are remembered.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use weir_types::Position;
 use weir_types::position::next;
 
+use super::entry_map::EntryMap;
 use super::memory::{AckMemory, SubscriptionMemory};
 use super::running::{PartitionRecovery, SeenHere};
 use crate::spans::Spans;
@@ -16,6 +16,9 @@ use crate::spans::Spans;
 /// Maximum number of unacknowledged entries that are followed for one consumer. It is Pulsar's default limit of
 /// unacknowledged messages.
 const MAX_UNACKNOWLEDGED: usize = 50_000;
+
+/// Maximum number of [`Unacknowledged::repeated`] entries. They matter only while a redelivery is on its way.
+const MAX_REPEATED: usize = 1024;
 
 /// An entry that is sent to a consumer. All indexes are the stored ones, in ascending order, and `None` stands for all.
 pub struct ShownEntry<'a> {
@@ -38,6 +41,8 @@ struct Pending {
     open: Option<Arc<[u32]>>,
     /// False for what a recovery returns, because a client may acknowledge that unseen, as a duplicate.
     is_remembered: bool,
+    /// Whether it has been shown more than once.
+    is_repeated: bool,
     /// Whether deliveries have shown different messages, so that the consumer may hold more than `open`.
     has_other_copies: bool,
     release: Option<Box<Release>>,
@@ -52,30 +57,45 @@ struct Release {
 /// What one consumer has been shown, and has not acknowledged.
 #[derive(Default)]
 pub(super) struct Unacknowledged {
-    pending: BTreeMap<Position, Pending>,
+    pending: EntryMap<Pending>,
     /// Any entry before this may have been shown and forgotten.
     forgotten_before: Option<Position>,
+    /// The end of the cumulative acknowledgements.
+    acknowledged_before: Option<Position>,
+    /// The acknowledged entries that were shown more than once, so that another acknowledgement may follow.
+    repeated: BTreeSet<Position>,
 }
 
 impl Unacknowledged {
     pub(super) fn entries(&self) -> Spans {
-        let mut entries = Spans::of_entries(Position::MIN, self.forgotten_before.unwrap_or(Position::MIN));
-        for position in self.pending.keys() {
-            entries.push_entries(*position, next(*position));
+        let forgotten = Spans::of_entries(Position::MIN, self.forgotten_before.unwrap_or(Position::MIN));
+        forgotten.union(&Spans::of_messages(self.pending.positions().map(|position| (position, None))))
+    }
+
+    /// Returns whether a delivery has crossed the acknowledgement of an earlier one. The client may then drop it as a
+    /// duplicate, or acknowledge another earlier copy, although it has further messages.
+    fn is_late(&self, position: Position) -> bool {
+        Some(position) < self.acknowledged_before || self.repeated.contains(&position)
+    }
+
+    /// Removes an entry that is acknowledged as a whole, and returns the messages to remember.
+    fn complete(&mut self, position: Position) -> Option<(Position, Option<Arc<[u32]>>)> {
+        let pending = self.pending.remove(position)?;
+        if pending.is_repeated && self.repeated.insert(position) && self.repeated.len() > MAX_REPEATED {
+            self.repeated.pop_first();
         }
-        entries
+        if let Some(release) = pending.release {
+            release.watcher.add_handled(position, release.offered.as_deref());
+        }
+        pending.is_remembered.then_some((position, pending.open))
     }
 }
 
 impl Pending {
-    fn indexes(&self) -> impl Iterator<Item = u32> {
-        let all = if self.open.is_none() { 0..self.messages } else { 0..0 };
-        all.chain(self.open.iter().flat_map(|open| open.iter().copied()))
-    }
-
     /// An acknowledgement could then be meant for either delivery, so only the messages in both count.
     fn show_again(&mut self, again: Self) {
         self.is_remembered &= again.is_remembered;
+        self.is_repeated = true;
         if self.open == again.open {
             self.release = again.release;
             return;
@@ -90,14 +110,6 @@ impl Pending {
                 None => Some(shown),
             };
         }
-    }
-
-    /// Returns the messages to remember when the whole entry is acknowledged.
-    fn complete(self, position: Position) -> Option<(Position, Option<Arc<[u32]>>)> {
-        if let Some(release) = self.release {
-            release.watcher.add_handled(position, release.offered.as_deref());
-        }
-        self.is_remembered.then_some((position, self.open))
     }
 }
 
@@ -124,53 +136,62 @@ impl ConsumerAcks {
         if Some(position) < unacknowledged.forgotten_before {
             return;
         }
-        let watcher = recovery.and_then(|recovery| recovery.watcher_of(position));
+        let is_late = unacknowledged.is_late(position);
+        let watcher = recovery.filter(|_| !is_late).and_then(|recovery| recovery.watcher_of(position));
         let pending = Pending {
             messages,
             open: shown,
-            is_remembered: recovery.is_none_or(|recovery| position >= recovery.end),
+            is_remembered: !is_late && recovery.is_none_or(|recovery| position >= recovery.end),
+            is_repeated: false,
             has_other_copies: false,
             release: watcher.map(|watcher| Box::new(Release { watcher: watcher.clone(), offered })),
         };
-        match unacknowledged.pending.entry(position) {
-            Entry::Occupied(earlier) => earlier.into_mut().show_again(pending),
-            Entry::Vacant(place) => {
-                place.insert(pending);
-            }
+        match unacknowledged.pending.get_mut(position) {
+            Some(earlier) => earlier.show_again(pending),
+            None => unacknowledged.pending.insert(position, pending),
         }
         if unacknowledged.pending.len() > MAX_UNACKNOWLEDGED
-            && let Some((oldest, _)) = unacknowledged.pending.pop_first()
+            && let Some(oldest) = unacknowledged.pending.first()
         {
+            unacknowledged.pending.remove(oldest);
             unacknowledged.forgotten_before = Some(next(oldest));
         }
     }
 
     /// Notes the individual acknowledgement of whole entries.
     pub fn acknowledge_entries(&self, positions: impl IntoIterator<Item = Position>) {
-        let pending = &mut self.unacknowledged.lock().pending;
-        let complete = |position| pending.remove(&position)?.complete(position);
-        self.memory.add(&self.subscription, positions.into_iter().filter_map(complete));
+        let mut unacknowledged = self.unacknowledged.lock();
+        let completed = positions.into_iter().filter_map(|position| unacknowledged.complete(position));
+        self.memory.add(&self.subscription, completed);
     }
 
     /// Notes the cumulative acknowledgement of all entries before `end`.
     pub fn acknowledge_before(&self, end: Position) {
-        let pending = &mut self.unacknowledged.lock().pending;
-        let completed = pending.extract_if(..end, |_, _| true);
-        self.memory.add(&self.subscription, completed.filter_map(|(position, it)| it.complete(position)));
+        let mut unacknowledged = self.unacknowledged.lock();
+        unacknowledged.acknowledged_before = unacknowledged.acknowledged_before.max(Some(end));
+        let complete_first = || {
+            let first = unacknowledged.pending.first().filter(|first| *first < end)?;
+            Some(unacknowledged.complete(first))
+        };
+        self.memory.add(&self.subscription, std::iter::from_fn(complete_first).flatten());
     }
 
     /// Notes the acknowledgement of some messages of a batch, by their stored indexes. It visits each open message, so
     /// bound [`ShownEntry::messages`] if nothing has verified that.
     pub fn acknowledge_messages(&self, position: Position, is_acknowledged: impl Fn(u32) -> bool) {
         let mut unacknowledged = self.unacknowledged.lock();
-        let Entry::Occupied(mut entry) = unacknowledged.pending.entry(position) else { return };
-        let pending = entry.get_mut();
-        let (acknowledged, open): (Vec<_>, Vec<_>) = pending.indexes().partition(|it| is_acknowledged(*it));
+        let Some(pending) = unacknowledged.pending.get_mut(position) else { return };
+        let mut open = match &pending.open {
+            Some(open) => open.to_vec(),
+            None => Vec::from_iter(0..pending.messages),
+        };
+        let mut acknowledged = Vec::with_capacity(open.len());
+        acknowledged.extend(open.extract_if(.., |index| is_acknowledged(*index)));
         if pending.is_remembered && !acknowledged.is_empty() {
             self.memory.add(&self.subscription, [(position, Some(acknowledged))]);
         }
         if open.is_empty() && !pending.has_other_copies {
-            entry.remove().complete(position);
+            unacknowledged.complete(position);
         } else {
             pending.open = Some(open.into());
         }

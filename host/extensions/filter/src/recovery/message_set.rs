@@ -55,8 +55,10 @@ impl MessageSet {
             return;
         }
         let messages = &mut self.ledgers.entry(position.ledger).or_default().messages;
-        for key in indexes.iter().filter_map(|index| key(position.entry, *index)) {
-            messages.insert(key);
+        let keys = indexes.iter().filter_map(|index| key(position.entry, *index));
+        // Appending needs no search, and stops at the first key that is not the highest.
+        if let Err(unsorted) = messages.append(keys.clone()) {
+            messages.extend(keys.skip(unsorted.valid_until() as usize));
         }
     }
 

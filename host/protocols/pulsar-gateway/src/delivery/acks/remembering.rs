@@ -53,7 +53,7 @@ impl Acks {
         if ack.ack_type() == AckType::Cumulative {
             // A broker ignores any other cumulative acknowledgement.
             let ([id], false) = (&ack.message_id[..], self.forms.shares_subscription()) else { return };
-            memory.acknowledge_before(cumulative_start(id));
+            memory.acknowledge_before(cumulative_end(id));
         }
         let whole = ack.message_id.iter().filter(|id| id.ack_set.is_empty());
         memory.acknowledge_entries(whole.map(position));
@@ -67,10 +67,11 @@ impl Acks {
 
 /// Returns the position before which a cumulative acknowledgement completes all entries. Ids are signed, and Java names
 /// the entry -1 for the one before a ledger's first.
-fn cumulative_start(id: &MessageIdData) -> Position {
+fn cumulative_end(id: &MessageIdData) -> Position {
     let [ledger, entry] = [id.ledger_id, id.entry_id].map(u64::cast_signed);
     if ledger < 0 {
         return Position::MIN;
     }
-    Position { ledger: id.ledger_id, entry: entry.max(0).cast_unsigned() }
+    let end = entry.saturating_add(id.ack_set.is_empty().into());
+    Position { ledger: id.ledger_id, entry: end.max(0).cast_unsigned() }
 }
