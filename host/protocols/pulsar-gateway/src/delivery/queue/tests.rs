@@ -104,15 +104,13 @@ impl Pipeline {
         Self { chain, worker: Worker::default(), context, bindings }
     }
 
-    /// Starts a recovery that skips these messages, or ends it.
-    fn skip(&mut self, skipped: weir_filter::Spans) {
+    /// Starts a recovery, or ends it.
+    fn recover(&mut self, partition: Option<weir_filter::recovery::PartitionRecovery>) {
         use weir_filter::control::{Control, subscriber};
-        use weir_filter::recovery::{PartitionRecovery, RunningRecovery};
+        use weir_filter::recovery::RunningRecovery;
         let topic = &self.context.topic;
-        let recovery = (!skipped.is_empty()).then(|| {
-            let partition = PartitionRecovery::new(Position::MIN, Position::MAX, skipped);
-            Arc::new(RunningRecovery::delivering(0, [(topic.clone(), partition)].into()))
-        });
+        let recovery = partition
+            .map(|partition| Arc::new(RunningRecovery::delivering(0, [(topic.clone(), partition)].into())));
         self.bindings.replace_controls([Control {
             subscriber: subscriber(topic, "s"),
             pause: None,

@@ -3,10 +3,12 @@
 //!
 //! A reconnect replaces the gateway's state, as another instance would, while the client keeps its old messages and may
 //! acknowledge them later. A loss or a duplicate fails the test, unless it is a [known] difference.
+//! After a [recovery], the messages that an earlier filter has rejected must have arrived too.
 
 mod cases;
 mod client;
 mod known;
+mod recovery;
 mod stored_filter;
 
 use std::collections::{HashMap, HashSet};
@@ -20,6 +22,7 @@ use weir_wire::pulsar::command::{AckType, CommandAck};
 
 use self::client::{Client, Library, Message};
 use self::known::{History, Origin, Setting};
+use self::recovery::{Recoveries, RecoveryStep};
 use self::stored_filter::{StoredFilter, StoredStep};
 use super::*;
 use crate::delivery::acks::{self, Acks, Effects, Event, individual};
@@ -78,6 +81,7 @@ enum Step {
     },
     Change(Setting),
     Stored(StoredStep),
+    Recovery(RecoveryStep),
 }
 
 /// What becomes of the client's collected acknowledgements in a reconnect.
@@ -146,6 +150,7 @@ struct World {
     skipped: HashSet<Id>,
     /// Whether any recovery has skipped a message.
     has_skipped: bool,
+    recoveries: Recoveries,
     // The broker.
     unacked: BTreeSet<Id>,
     /// The entries that the consumer has.
@@ -196,6 +201,7 @@ impl World {
             is_paused: false,
             skipped: HashSet::new(),
             has_skipped: false,
+            recoveries: Recoveries::default(),
             sent: BTreeSet::new(),
             last_entry: None,
             broker_permits: 0,
@@ -279,13 +285,15 @@ impl World {
             Step::Recover { skipped } => self.recover(skipped),
             Step::Change(setting) => {
                 // A subscription with a pause or a recovery has a chain.
-                let is_bound = setting.is_bound || self.is_paused || !self.skipped.is_empty();
+                let is_bound = setting.is_bound || self.is_paused || self.pipeline.chain.recovery().is_some();
                 self.setting = Setting { is_bound, ..setting };
                 self.connection.is_outdated = true;
             }
             Step::Stored(step) => self.stored_step(step),
+            Step::Recovery(step) => self.recovery_step(step),
         }
         self.advance();
+        self.end_complete_recovery();
     }
 
     /// Lets everything succeed until nothing is left to do.
@@ -329,6 +337,7 @@ impl World {
         let message = self.client.incoming.pop_front()?;
         self.seen.push(message);
         self.taken.push(message);
+        self.recoveries.arrived.insert(self.client.id(message));
         self.grant(1);
         Some(self.client.id(message))
     }
@@ -371,7 +380,8 @@ impl World {
             }
         };
         self.flush();
-        self.skip(HashSet::new());
+        self.skip(HashSet::new(), None);
+        self.recoveries.has_sought = true;
         self.replace_client();
         self.client.start = Some((target.0, slot));
         self.history.sought = Some(target);
@@ -398,20 +408,15 @@ impl World {
         }
     }
 
-    fn skip(&mut self, skipped: HashSet<Id>) {
-        let messages = skipped.iter().map(|(entry, index)| (at(*entry), Some(*index)));
-        self.pipeline.skip(weir_filter::Spans::of_messages(messages));
-        self.has_skipped |= !skipped.is_empty();
-        self.skipped = skipped;
-    }
-
     /// The application is stopped meanwhile, and then wants every message that is not skipped.
     fn recover(&mut self, mask: u8) {
         self.flush();
         let is_done = |entry| self.unacked.iter().all(|id| id.0 != entry);
         let skipped =
             all_ids(&self.case.fates).filter(|(entry, index)| is_done(*entry) && mask & (1 << index) != 0);
-        self.skip(skipped.collect());
+        let skipped = HashSet::from_iter(skipped);
+        let end = (!skipped.is_empty()).then_some(Position::MAX);
+        self.skip(skipped, end);
         self.replace_client();
         self.unacked = all_ids(&self.case.fates).collect();
         (self.done, self.reported, self.withheld) = (HashSet::new(), HashSet::new(), self.skipped.clone());
@@ -425,7 +430,9 @@ impl World {
         let Some((copy, _)) = self.failed.pop_if(|_| has_policy) else { return };
         let entry = self.client.copies[copy].entry;
         let latest = self.client.copies.iter().rposition(|copy| copy.entry == entry).unwrap();
-        self.done.extend(self.client.acknowledge_entry(latest));
+        let published = self.client.acknowledge_entry(latest);
+        self.recoveries.arrived.extend(&published);
+        self.done.extend(published);
     }
 
     fn grant(&mut self, permits: u32) {
@@ -441,9 +448,13 @@ impl World {
     fn receive(&mut self, delivered: &Received, layout: Option<Layout>) {
         assert!(self.client_permits > 0, "delivered without a permit");
         let mut returned = self.client.receive(delivered);
+        self.note_ambiguity();
         let (copy, support) = (self.client.copies.last().unwrap(), self.case.library.support());
-        let mut shown = copy.shown.iter().filter_map(|slot| Some((copy.entry, copy.slots[*slot as usize]?)));
-        assert!(!shown.any(|id| self.skipped.contains(&id)), "{} has a skipped message", copy.entry);
+        assert!(
+            !copy.shown_ids().any(|id| self.skipped.contains(&id)),
+            "{} has a skipped message",
+            copy.entry
+        );
         let is_aligned = matches!(layout, Some(Layout::Aligned { .. }));
         // After a seek, the C++ client gets a batch with an additional slot.
         let is_padded = copy.slots.len() > self.case.fates[copy.entry].len();
@@ -507,6 +518,7 @@ impl World {
             ..Connection::default()
         };
         self.connections += 1;
+        self.recoveries.start_instance();
         self.history.has_fallen_back = false;
         self.sent.clear();
         self.client.incoming.clear();
@@ -545,6 +557,11 @@ impl World {
         } else if self.setting.is_bound || self.connection.may_hold_rewritten {
             self.connection.queue = Some(Queue::new(rules(self.case.dispatch), self.broker_permits));
             self.report(Event::Filtered(self.circumstances()));
+        }
+        let Connection { acks, queue: Some(queue), .. } = &mut self.connection else { return };
+        queue.suspend(self.is_paused.then(|| weir_filter::PauseReason::Rewinding.status()));
+        if self.setting.is_bound {
+            acks.follow(|| self.recoveries.memory().consumer(&self.pipeline.context.topic, "s"));
         }
     }
 
@@ -596,7 +613,10 @@ impl World {
 
     fn request_redelivery(&mut self, positions: &[Position]) {
         self.consult();
-        if self.connection.queue.is_some() {
+        if let Some(queue) = &mut self.connection.queue {
+            if queue.postpone_redelivery(positions) {
+                return;
+            }
             self.report(Event::RedeliveryRequested(positions));
         }
         self.take_back(positions);
@@ -613,8 +633,9 @@ impl World {
     }
 
     fn advance(&mut self) {
-        if self.connection.queue.is_none() {
-            return;
+        let Some(queue) = &mut self.connection.queue else { return };
+        if let Some(positions) = queue.take_postponed() {
+            self.request_redelivery(&positions);
         }
         let Effects { redeliveries, resend, .. } = self.report(Event::Tick);
         redeliveries.iter().for_each(|positions| self.take_back(positions));
@@ -638,6 +659,7 @@ impl World {
                 return None;
             }
             let (command, permits) = acks.deliver(delivery, self.now)?;
+            acks.show(delivery, self.pipeline.chain.recovery());
             sent.push((Received::new(command, &delivery.bytes), delivery.layout));
             Some(permits)
         });
@@ -646,6 +668,7 @@ impl World {
         }
         check_indexes(queue);
         let (output, mark) = (queue.output(self.now), acks.forms().unrecorded().first().copied());
+        assert!(!self.is_paused || (output.permits == 0 && sent.is_empty()), "the pause has no effect");
         self.broker_permits += i64::from(output.permits);
         self.broker_ack(&individual(0, output.rejected));
         if output.rewinds {
@@ -677,9 +700,11 @@ impl World {
         self.broker_permits -= unacked.len() as i64;
         self.last_entry = self.last_entry.max(Some(entry));
         // The filter is fixed, so another version is modelled by other content.
-        let fates = Vec::from_iter(self.case.fates[entry].iter().map(|fate| match fate {
+        let fates = Vec::from_iter((0..).zip(&self.case.fates[entry]).map(|(index, fate)| match fate {
             _ if !self.setting.is_bound => Fate::Accept,
-            Fate::Disputed if self.setting.rejects_disputed => Fate::Reject,
+            Fate::Disputed if self.setting.rejects_disputed || self.recoveries.rejects((entry, index)) => {
+                Fate::Reject
+            }
             other => *other,
         }));
         let is_final = |index: u32| {

@@ -124,6 +124,61 @@ fn stored_filter_step() -> impl Strategy<Value = Step> {
     ]
 }
 
+fn verdicts() -> impl Strategy<Value = Step> {
+    (any::<[u64; 2]>(), 0..4, any::<bool>()).prop_map(|([a, b], density, is_noticed)| {
+        let rejected = [0, a & b, a, a | b][density as usize];
+        Step::Recovery(RecoveryStep::Judge { rejected, is_noticed })
+    })
+}
+
+/// The verdicts change at any moment, while the consumer works through its messages.
+fn healthy_step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        5 => select(&[Step::Dispatch, Step::Evaluate, Step::Deliver]),
+        3 => select(&[0, 0, 1]).prop_map(Step::Wait),
+        2 => Just(Step::Take),
+        2 => (0..8_usize).prop_map(|nth| Step::Finish { nth, succeeds: true }),
+        3 => (1..8_usize).prop_map(|count| Step::Process { count, failing: 0 }),
+        3 => verdicts(),
+    ]
+}
+
+/// Anything may happen between a mistake and its recovery, even other recoveries.
+fn incident_step() -> impl Strategy<Value = Step> {
+    let pending = select(&[PendingAcks::Kept, PendingAcks::SentBeforeSuccess, PendingAcks::Lost]);
+    let rare = prop_oneof![
+        pending.prop_map(|pending| Step::Recovery(RecoveryStep::Kill(pending))),
+        (0..20_usize, any::<bool>()).prop_map(|(nth, is_received)| Step::Seek { nth, is_received }),
+        any::<bool>().prop_map(|restarts| Step::Recovery(RecoveryStep::Rewind { restarts })),
+        Just(Step::Recovery(RecoveryStep::Mistake)),
+        prop::bool::weighted(0.4).prop_map(Step::Pause),
+        any::<bool>().prop_map(|is_bound| Step::Change(Setting { is_bound, ..Setting::default() })),
+    ];
+    prop_oneof![
+        18 => healthy_step(),
+        3 => prop_oneof![finishes(), processes()],
+        3 => select(&[Step::Nack, Step::Nack, Step::DeadLetter, Step::Redeliver, Step::Redeliver, Step::Restart]),
+        1 => reconnects(),
+        2 => rare,
+    ]
+}
+
+/// Returns cases in which the filter may give any message either verdict.
+fn changing_cases() -> impl Strategy<Value = Case> {
+    let sizes = prop::collection::vec(1..6_usize, 1..7);
+    let options = (sizes, libraries(&KINDS, 0.6), styles(), select(&[3, 8, 100]));
+    options.prop_map(|(sizes, library, (dispatch, style), receiver_queue)| Case {
+        fates: sizes.into_iter().map(|size| vec![Fate::Disputed; size]).collect(),
+        dispatch,
+        library,
+        style,
+        receiver_queue,
+        setting: Setting { is_bound: true, ..Setting::default() },
+        follows_index_acks: false,
+        is_stored: false,
+    })
+}
+
 fn disputed_fates() -> impl Strategy<Value = Vec<Vec<Fate>>> {
     let fate = select(&[Fate::Accept, Fate::Accept, Fate::Disputed, Fate::Disputed, Fate::Reject]);
     prop::collection::vec(prop::collection::vec(fate, 1..4), 2..10)
@@ -171,6 +226,32 @@ fn config(factor: u32) -> ProptestConfig {
     ProptestConfig { rng_seed: RngSeed::Fixed(33), cases: usual.cases * factor, ..usual }
 }
 
+/// A redelivery with a further message crosses the acknowledgement of an earlier copy, and the application never gets it.
+#[test]
+fn recovery_returns_a_message_whose_delivery_has_crossed_an_acknowledgement() {
+    let judge = |rejected| Step::Recovery(RecoveryStep::Judge { rejected, is_noticed: true });
+    let finish = Step::Finish { nth: 0, succeeds: true };
+    let copy = [Step::Deliver, Step::Take, Step::Redeliver];
+    let crossing = [judge(0), Step::Dispatch, finish, Step::Wait(0), Step::Deliver];
+    let next = Step::Process { count: 9, failing: 0 };
+    for (style, copies, last) in [(Style::Cumulatively, 1, next), (Style::Individually, 2, finish)] {
+        let mut world = World::new(Case {
+            fates: vec![vec![Fate::Disputed; 2], vec![Fate::Accept]],
+            dispatch: Dispatch::Single,
+            library: Library { kind: ClientKind::Cpp([4, 2, 0]), has_index_acks: false, declares: None },
+            style,
+            receiver_queue: 100,
+            setting: Setting { is_bound: true, ..Setting::default() },
+            follows_index_acks: false,
+            is_stored: false,
+        });
+        let steps = [&[judge(0b10)][..], &copy.repeat(copies), &crossing, &[last, Step::Wait(0)]].concat();
+        steps.into_iter().for_each(|step| world.step(step));
+        assert!(!world.recoveries.arrived.contains(&(0, 1)), "{style:?}");
+        world.recover_and_settle();
+    }
+}
+
 proptest! {
     #![proptest_config(config(1))]
 
@@ -215,6 +296,28 @@ proptest! {
     ) {
         let setting = Setting { is_bound: true, rejects_disputed: true, ..Setting::default() };
         check(Case { fates, dispatch, library, style, receiver_queue: 100, setting, follows_index_acks: false, is_stored: true }, steps);
+    }
+
+    #[test]
+    fn recovery_returns_every_wanted_message(
+        case in changing_cases(),
+        (first, steps, last) in (verdicts(), prop::collection::vec(incident_step(), 0..70), verdicts()),
+    ) {
+        let mut world = World::new(case);
+        [first].into_iter().chain(steps).chain([last]).for_each(|step| world.step(step));
+        world.recover_and_settle();
+    }
+
+    #[test]
+    fn recovery_after_a_healthy_run_repeats_nothing(
+        case in changing_cases(),
+        (before, after) in (prop::collection::vec(healthy_step(), 0..15), prop::collection::vec(healthy_step(), 0..40)),
+        (wrong, right) in (verdicts(), verdicts()),
+    ) {
+        let mut world = World::new(Case { style: Style::Individually, ..case });
+        let mistake = [Step::Recovery(RecoveryStep::Mistake), wrong];
+        before.into_iter().chain(mistake).chain(after).chain([right]).for_each(|step| world.step(step));
+        prop_assert_eq!(world.recover_and_settle(), []);
     }
 
     #[test]

@@ -70,6 +70,12 @@ impl Library {
     }
 }
 
+impl Copy {
+    pub(super) fn shown_ids(&self) -> impl Iterator<Item = Id> {
+        self.shown.iter().filter_map(|slot| Some((self.entry, self.slots[*slot as usize]?)))
+    }
+}
+
 impl Client {
     pub(super) fn new(library: Library) -> Self {
         Self {
