@@ -136,6 +136,16 @@ groups:
             instance. Register the missing class, roll back the failing one, or empty a full quarantine. If a reader
             waits at a message, fix the filter or change the binding, seek past the message, or bind with
             `--on-failure discard` or `deliver`. docs/troubleshooting.md explains the reasons.
+      - alert: WeirRecoveryStalled
+        expr: weir_recoveries_stalled > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A recovery on {{ $labels.instance }} does not advance"
+          description: >-
+            `weir gateway status` and `weir subscription list TOPIC` show it. Start the subscription's consumers, and check
+            the cluster's admin API. A full rewind ends the recovery.
       - alert: WeirRocketmqPullsBlocked
         expr: weir_rocketmq_unfiltered_pulls > 0
         for: 5m

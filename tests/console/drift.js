@@ -22,7 +22,7 @@ export async function renameField(namespace) {
     const attention = region("Needs attention");
     await see("weir.Cel has rejected the last", attention);
     await see("the rule for email in the required binding crew used to match", attention);
-    await see(`weir subscription rewind ${topic} -s late --to 2`, attention);
+    await see(`weir subscription rewind ${topic} -s late --missed-since 2`, attention);
     await look("stopped-matching");
     await open("topic", { topic });
     await see("although earlier ones were accepted", region("late"));

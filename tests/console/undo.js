@@ -99,7 +99,8 @@ export async function undoMistake(namespace) {
       await button("Rewind", region("Rolled back")).click();
       await look("rewind");
       await confirm("Rewind");
-      await receives(numbered(3, 4, 5));
+      await see("gets 2 messages back", page.getByRole("status"));
+      await receives(numbered(3, 4));
     },
     /status of 412.*rollback/,
   );

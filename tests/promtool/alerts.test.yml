@@ -116,6 +116,23 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'weir_recoveries_stalled{job="weir",instance="bad"}'
+        values: 1+0x60
+      - series: 'weir_recoveries_stalled{job="weir",instance="good"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirRecoveryStalled
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations:
+              summary: "A recovery on bad does not advance"
+              description: >-
+                `weir gateway status` and `weir subscription list TOPIC` show it. Start the subscription's consumers, and check
+                the cluster's admin API. A full rewind ends the recovery.
+
+  - interval: 1m
+    input_series:
       - series: 'weir_rocketmq_unfiltered_pulls{job="weir",instance="bad"}'
         values: 1+0x60
       - series: 'weir_rocketmq_unfiltered_pulls{job="weir",instance="good"}'

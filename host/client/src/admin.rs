@@ -172,6 +172,7 @@ pub struct Admin {
     on_progress: Option<progress::ProgressHandler>,
     /// See [`recovering`](Self::recovering).
     recovers: bool,
+    ignores_quota: bool,
 }
 
 impl std::fmt::Debug for Admin {
@@ -235,6 +236,7 @@ impl Admin {
             on_unconfirmed: None,
             on_progress: None,
             recovers: false,
+            ignores_quota: false,
         })
     }
 

@@ -231,7 +231,8 @@ interface Rewind extends Record<"topic" | "subscription" | "position", string> {
   busy: boolean;
   rewound: boolean;
   returning: number | null;
-  doubtful: number;
+  "mistake-time": number | null;
+  note: string | null;
   doubt: string | null;
   problem: string | null;
 }

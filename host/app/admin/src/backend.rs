@@ -19,7 +19,7 @@ use weir_model::GatewayStatus;
 use weir_pipeline::SubscriptionFilterStats;
 use weir_plan::Cluster;
 use weir_pulsar_gateway::Gateway;
-use weir_types::{NamespaceName, Position, SeekTo, TopicName};
+use weir_types::{NamespaceName, Position, TopicName};
 
 use crate::http::errors::ApiResult;
 use crate::weir::quarantine::{MessageId, Quarantine};
@@ -77,13 +77,6 @@ pub(crate) trait Backend: Cluster {
         subscription: &'a str,
         from: Option<Position>,
     ) -> BoxFuture<'a, Result<BacklogAnalysis, ToolError>>;
-
-    fn seek<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), ToolError>>;
 
     fn delete_subscription<'a>(
         &'a self,

@@ -115,6 +115,8 @@ pub struct Admin {
     pub bindings: Arc<Bindings>,
     /// The state that this instance shares with others, if `gateway.state` is set.
     pub shared_state: Option<SharedState>,
+    /// What this instance knows of the running recoveries.
+    pub recoveries: Arc<weir_plan::recovery::LocalRecoveries>,
     /// Topics used by RocketMQ clients.
     pub queues: Arc<Queues>,
     /// The embedded RocketMQ broker, if it runs.
@@ -157,7 +159,7 @@ impl Admin {
     }
 
     /// Returns the parts that planning uses.
-    fn instance(&self) -> Instance {
+    pub fn instance(&self) -> Instance {
         let groups: Option<Arc<dyn Groups>> = match (self.rocketmq_gateway.clone(), self.rocketmq.clone()) {
             (Some(gateway), _) => Some(Arc::new(gateway)),
             (None, Some(embedded)) => Some(embedded),
@@ -176,6 +178,8 @@ impl Admin {
             bindings: Arc::clone(&self.bindings),
             listing: Arc::clone(&self.listing),
             committer: Arc::clone(&self.committer),
+            shared_state: self.shared_state.clone(),
+            recoveries: Arc::clone(&self.recoveries),
             audit: self.audit.clone(),
             scans: self.permits.scans.clone(),
             stop: self.stop.clone(),
@@ -280,7 +284,6 @@ pub async fn serve(
 pub fn open(start: &StartupGate, admin: Arc<Admin>) {
     start.listing.get_or_init(|| Arc::clone(&admin.listing));
     weir::attention::share(&admin);
-    weir::recovery::supervise(&admin);
     let admin = Shared(admin);
     start.routes.send_replace(Some((router(admin.clone(), start.budget.clone()), admin)));
 }

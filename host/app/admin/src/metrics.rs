@@ -156,6 +156,11 @@ fn broker(admin: &Admin, registry: &mut Registry) {
             "Subscriptions and RocketMQ groups that an operator has paused, on all instances",
             admin.bindings.controls().iter().filter(|it| it.pause.is_some()).count() as u64,
         ),
+        (
+            "recoveries_stalled",
+            "Recoveries that have held delivery for over five minutes, or have not advanced for an hour",
+            admin.recoveries.stalled() as u64,
+        ),
         ("producers", "Connected producers", producers),
         ("consumers", "Connected consumers", consumers),
         ("unacked_messages", "Messages delivered to consumers and not yet acknowledged", unacked_messages),

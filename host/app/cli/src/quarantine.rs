@@ -51,6 +51,10 @@ pub(super) enum Quarantine {
         /// without its required bindings, which shows what they hide.
         #[arg(long, requires = "to")]
         force: bool,
+        /// On a gateway, release even if the rewound backlog exceeds a quota, at which the broker stops the producers or
+        /// evicts messages.
+        #[arg(long, conflicts_with = "to")]
+        ignore_quota: bool,
     },
     /// Acknowledge quarantined messages permanently. The subscription will never receive them.
     #[command(
@@ -79,7 +83,7 @@ pub(super) struct MessageSelector {
 
 #[derive(Clone, Copy, Debug)]
 enum QuarantineAction<'a> {
-    Release,
+    Release { ignore_quota: bool },
     ReleaseTo { to: &'a str, force: bool },
     Drop,
 }
@@ -94,9 +98,9 @@ impl Quarantine {
                 let found = global.admin()?.quarantined_message(&topic, &subscription, &message).await?;
                 output::result(global.output, &found, print_message)
             }
-            Self::Release { selector, to, force } => {
+            Self::Release { selector, to, force, ignore_quota } => {
                 let action = to.as_deref().map(|to| QuarantineAction::ReleaseTo { to, force });
-                change(global, &selector, action.unwrap_or(QuarantineAction::Release)).await
+                change(global, &selector, action.unwrap_or(QuarantineAction::Release { ignore_quota })).await
             }
             Self::Drop(selector) => change(global, &selector, QuarantineAction::Drop).await,
         }
@@ -150,7 +154,7 @@ async fn change(
 ) -> anyhow::Result<()> {
     let admin = global.admin()?;
     let verb = match change {
-        QuarantineAction::Release => "released",
+        QuarantineAction::Release { .. } => "released",
         QuarantineAction::ReleaseTo { to, .. } => &format!("released to {to}"),
         QuarantineAction::Drop => "dropped",
     };
@@ -162,7 +166,13 @@ async fn change(
     let mut changed = QuarantineChanged::default();
     for target in targets {
         let result = match change {
-            QuarantineAction::Release => admin.release_quarantined(topic, subscription, target).await,
+            QuarantineAction::Release { ignore_quota } => {
+                admin
+                    .clone()
+                    .ignoring_quota(ignore_quota)
+                    .release_quarantined(topic, subscription, target)
+                    .await
+            }
             QuarantineAction::ReleaseTo { to, force } => {
                 admin.release_quarantined_to(topic, subscription, target, to, force).await
             }

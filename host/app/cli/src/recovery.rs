@@ -1,6 +1,7 @@
-//! What follows a rollback: the commands that recover rejected messages, or what `--rewind` has done.
+//! The output about recoveries: the commands that return rejected messages, or what `--rewind` or `--missed-since` has done.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use serde::Serialize;
@@ -13,7 +14,9 @@ use super::global_options::GlobalOptions;
 use super::output::{self, Format};
 use super::preview;
 
-const REPEATS: &str = "Rejected messages stay acknowledged until a rewind. These commands also repeat the accepted ones since then.";
+const STAY_ACKNOWLEDGED: &str = "Rejected messages stay acknowledged. These commands return them.";
+const FORGOTTEN: &str =
+    "Any message whose acknowledgement weir has forgotten, as after a crash, arrives twice.";
 const CUMULATIVE: &str = "If a consumer acknowledges cumulatively, keep it stopped while you run its command. Otherwise \
                           it can drop the messages as duplicates.";
 
@@ -41,12 +44,12 @@ impl Recover {
         let obstacle = obstacle(recovery);
         if global.output == Format::Table {
             if !recovery.resets.is_empty() || recovery.rewinds.iter().any(|it| !it.rewound) {
-                output::paragraph(REPEATS);
+                output::paragraph(STAY_ACKNOWLEDGED);
                 if let Some(obstacle) = obstacle {
                     output::line(&format!("Nothing was rewound, because {obstacle}."));
                 }
             }
-            recovery.rewinds.iter().for_each(print_rewind);
+            print_rewinds(&recovery.rewinds);
             self.print_rest(recovery);
         } else {
             output::json(rollback)?;
@@ -110,35 +113,56 @@ fn obstacle(recovery: &Recovery) -> Option<&'static str> {
     }
 }
 
+/// Prints the result of `--missed-since`. Fails afterwards if the recovery is incomplete.
+pub(super) fn report_by_hand(global: &GlobalOptions, rewind: &Rewind) -> anyhow::Result<()> {
+    output::result(global.output, rewind, |rewind| print_rewinds(std::slice::from_ref(rewind)))?;
+    left_for(rewind).map_or(Ok(()), |left| Err(anyhow::anyhow!("the recovery is incomplete: {left}")))
+}
+
+fn print_rewinds(rewinds: &[Rewind]) {
+    rewinds.iter().for_each(print_rewind);
+    if rewinds.iter().any(|rewind| rewind.returning > Some(0) && rewind.doubt.is_none()) {
+        output::line(FORGOTTEN);
+    }
+}
+
+/// Returns the command that returns a subscription's missed messages. If the time of the mistake is unknown, it repeats all.
+fn command(Rewind { topic, subscription, position, mistake_time, .. }: &Rewind) -> ShellCommand {
+    let command =
+        ShellCommand::new("weir subscription rewind").arg(topic).option("--subscription", subscription);
+    let command = command.option("--to", position);
+    match mistake_time {
+        Some(time) => command.option(
+            "--missed-since",
+            humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(*time)),
+        ),
+        None => command,
+    }
+}
+
 fn print_rewind(rewind: &Rewind) {
     let Rewind { topic, subscription, position, missing, .. } = rewind;
-    let command = ShellCommand::new("weir subscription rewind")
-        .arg(topic)
-        .option("--subscription", subscription)
-        .option("--to", position);
+    let command = command(rewind);
     if rewind.rewound {
         let returning = match rewind.returning {
             Some(0) => "has missed no message".to_owned(),
             Some(messages) => format!("gets {} back", output::pluralize(messages, "message", "messages")),
-            None => "gets all messages since the mistake again".to_owned(),
+            None => "gets its missed messages back".to_owned(),
         };
         output::line(&format!("  done: subscription {subscription} of {topic} {returning}"));
-        match (&rewind.doubt, rewind.doubtful) {
-            (Some(doubt), 0) => output::line(&format!("    {doubt}")),
-            (Some(doubt), count) => {
-                output::line(&format!("    {count} of them may be duplicates: {doubt}"));
-            }
-            (None, _) => {}
+        if let Some(doubt) = rewind.doubt.as_ref().filter(|_| rewind.returning != Some(0)) {
+            output::line(&format!("    messages may arrive twice, because {doubt}"));
         }
+        rewind.note.iter().for_each(|note| output::line(&format!("    {note}")));
     }
-    if position.is_empty() {
+    if position.is_empty() && !rewind.rewound {
         output::line(&format!("  subscription {subscription} of {topic} cannot be rewound"));
     } else if !rewind.rewound || rewind.busy || rewind.problem.is_some() {
         output::line(&format!("  {command}"));
     }
     match &rewind.problem {
         _ if position == Rewind::EARLIEST => output::line(
-            "    where its backlog began is unknown, so this repeats all stored messages; --rewind does not run it",
+            "    where its backlog began is unknown, so this also repeats older messages; --rewind does not run it",
         ),
         Some(problem) if rewind.rewound => output::line(&format!("    {problem}")),
         Some(problem) => output::line(&format!("    failed: {problem}")),
@@ -152,34 +176,34 @@ fn print_rewind(rewind: &Rewind) {
             "    its consumers acknowledge cumulatively, and one that keeps running drops these messages as duplicates; stop \
              them, run this command, and start them again",
         );
-    } else if rewind.busy {
-        output::line(if rewind.rewound {
-            "    its consumers held messages whose acknowledgements can undo the recovery; stop them, and run this command"
-        } else {
-            "    its consumers hold messages whose acknowledgements can undo this; stop them first"
-        });
+    } else if rewind.busy && rewind.rewound {
+        output::line(
+            "    its consumers held messages whose acknowledgements can undo the recovery; stop them, and run this command",
+        );
     }
     for part in missing {
         output::line(&format!("    {part}"));
     }
 }
 
+/// Says what is left to do for a subscription, unless its messages are known to return.
+fn left_for(rewind: &Rewind) -> Option<&'static str> {
+    Some(match &rewind.problem {
+        _ if rewind.position == Rewind::EARLIEST => "a rewind to earliest is left for you to run",
+        Some(_) if !rewind.rewound => "a rewind failed, so run its command",
+        _ if rewind.cumulative => {
+            "consumers acknowledge cumulatively, so stop them and run their rewind again"
+        }
+        _ if rewind.busy => "consumers held messages, so stop them and run their rewind again",
+        Some(_) => "some messages may not arrive, for the reason above",
+        None if rewind.rewound && rewind.missing.is_empty() => return None,
+        None => "some messages may no longer be stored",
+    })
+}
+
 /// Says why the recovery is not known to be complete, unless it is.
 fn what_is_left(recovery: &Recovery) -> Option<String> {
-    let mut problems = BTreeSet::new();
-    for rewind in &recovery.rewinds {
-        problems.insert(match &rewind.problem {
-            _ if rewind.position == Rewind::EARLIEST => "a rewind to earliest is left for you to run",
-            Some(_) if !rewind.rewound => "a rewind failed, so run its command",
-            _ if rewind.cumulative => {
-                "consumers acknowledge cumulatively, so stop them and run their rewind again"
-            }
-            _ if rewind.busy => "consumers held messages, so stop them and run their rewind again",
-            Some(_) => "a consumer may undo its rewind, so stop it and run that again",
-            None if rewind.rewound && rewind.missing.is_empty() => continue,
-            None => "some messages may no longer be stored",
-        });
-    }
+    let mut problems = BTreeSet::from_iter(recovery.rewinds.iter().filter_map(left_for));
     if !recovery.resets.is_empty() {
         problems.insert("the offset reset of a RocketMQ group is left for you to run");
     }

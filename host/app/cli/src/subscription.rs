@@ -5,7 +5,7 @@ use weir_client::admin::model::{Notice, SubscriptionSummary, timestamp};
 
 use super::global_options::GlobalOptions;
 use super::output::{self, Table, confirm, or_dash};
-use super::{arguments, audit};
+use super::{arguments, audit, recovery};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Subscription {
@@ -24,20 +24,28 @@ pub(super) enum Subscription {
     /// End the pause of a subscription or RocketMQ group.
     #[command(after_help = "Example:\n  weir subscription resume orders -s urgent")]
     Resume(Subscriber),
-    /// Move a subscription, so that the stored messages from there on are filtered and delivered again.
+    /// Move a subscription, so that the stored messages from there on are filtered and delivered again, or only those that it
+    /// has missed.
     #[command(
-        after_help = "Examples:\n  weir subscription rewind orders -s urgent\n  weir subscription rewind orders -s urgent --to 15m\n  weir subscription rewind orders -s urgent --to 5:3:-1"
+        after_help = "Examples:\n  weir subscription rewind orders -s urgent --missed-since 15m\n  weir subscription rewind orders -s urgent\n  weir subscription rewind orders -s urgent --to 15m\n  weir subscription rewind orders -s urgent --to 5:3:-1"
     )]
     Rewind {
         #[command(flatten)]
         which: Selector,
-        /// earliest, latest, an age such as 15m, a time in UTC, or message IDs separated by commas, each of which
+        /// earliest (the default), latest, an age such as 15m, a time in UTC, or message IDs separated by commas, each of which
         /// moves only its partition.
-        #[arg(long, value_name = "POSITION", default_value = "earliest", value_parser = position)]
-        to: String,
+        #[arg(long, value_name = "POSITION", value_parser = position)]
+        to: Option<String>,
+        /// Skip the messages that consumers have acknowledged since this age or time in UTC. Without --to, start at the
+        /// messages that were published then.
+        #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "force")]
+        missed_since: Option<u64>,
         /// Allow a time or ID that skips unacknowledged messages. They then count as acknowledged.
         #[arg(long)]
         force: bool,
+        /// Rewind even if the backlog then exceeds a quota, at which the broker stops the producers or evicts messages.
+        #[arg(long)]
+        ignore_quota: bool,
     },
     /// Make a subscription serve a role. Consumers that a required binding treats differently are refused.
     #[command(after_help = "Example:\n  weir subscription assign orders -s invoices --role billing")]
@@ -107,7 +115,28 @@ impl Subscription {
             }
             Self::Pause(which) => which.set_paused(global, true).await,
             Self::Resume(which) => which.set_paused(global, false).await,
-            Self::Rewind { which: Selector { topic, subscription }, to, force } => {
+            Self::Rewind {
+                which: Selector { topic, subscription },
+                to,
+                missed_since: Some(since),
+                ignore_quota,
+                ..
+            } => {
+                let admin = admin.ignoring_quota(ignore_quota);
+                recovery::report_by_hand(
+                    global,
+                    &admin.recover_subscription(&topic, &subscription, since, to.as_deref()).await?,
+                )
+            }
+            Self::Rewind {
+                which: Selector { topic, subscription },
+                to,
+                missed_since: None,
+                force,
+                ignore_quota,
+            } => {
+                let (admin, to) =
+                    (admin.ignoring_quota(ignore_quota), to.unwrap_or_else(|| "earliest".to_owned()));
                 admin.rewind_subscription(&topic, &subscription, &to, force).await?;
                 let only = moved_partitions(&to).map(|it| format!(", only in {it}")).unwrap_or_default();
                 let to = to.parse().map_or(to, output::format_time);
@@ -136,13 +165,19 @@ fn position(text: &str) -> Result<String, String> {
     if matches!(text, "earliest" | "latest") {
         return Ok(text.to_owned());
     }
-    // A bare 0 may be meant as the start. As an age, it would skip the backlog.
-    let time = audit::since(text).ok().filter(|_| text.parse::<u64>().is_err());
     let ids: Result<Vec<_>, _> = text.split(',').map(arguments::message_or_chunks).collect();
-    let position = time.map(|time| timestamp(time).to_string()).or(ids.ok().map(|ids| ids.join(",")));
+    let position = time(text).ok().map(|time| time.to_string()).or(ids.ok().map(|ids| ids.join(",")));
     position.ok_or_else(|| {
         "expected earliest, latest, an age such as 15m, a time such as 2026-01-31T08:00:00Z, or a message ID".to_owned()
     })
+}
+
+/// Converts an age or a time to milliseconds since the Unix epoch.
+fn time(text: &str) -> Result<u64, String> {
+    // A bare 0 may be meant as the start. As an age, it would skip the backlog.
+    let time = audit::since(text).ok().filter(|_| text.parse::<u64>().is_err());
+    time.map(timestamp)
+        .ok_or_else(|| "expected an age such as 15m, or a time such as 2026-01-31T08:00:00Z".to_owned())
 }
 
 /// Names the partitions of some message IDs, if they have any.

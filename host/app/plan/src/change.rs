@@ -30,6 +30,8 @@ pub struct Made<T> {
     pub generation: Option<u64>,
     /// The lister before and after, if the edit has changed a class, a table or the choice of the lister.
     pub listers: Option<[Side; 2]>,
+    /// Why a rollback of the commit will not know where to rewind to.
+    pub warning: Option<String>,
     /// The state after a preview.
     proposal: Option<Proposal>,
 }
@@ -52,7 +54,7 @@ pub fn make<T, R: Recorder, E: From<PlanError>>(
         let may_concern_lister = proposal.changes_lister() || !proposal.classes.is_empty();
         let listers =
             may_concern_lister.then(|| [Side::current(instance), Side::planned(instance, proposal)]);
-        Ok((Made { value, generation: None, listers, proposal: None }, recorder))
+        Ok((Made { value, generation: None, listers, warning: None, proposal: None }, recorder))
     };
     let made = match intent {
         Intent::Preview => {
@@ -72,8 +74,8 @@ pub fn make<T, R: Recorder, E: From<PlanError>>(
                 .commit(|proposal| plan(proposal).inspect(|_| checkpoint.prepare(instance, proposal)));
             committed.map(|planned| {
                 let (made, committed) = planned?;
-                checkpoint.store(instance, intent);
-                Ok(Made { generation: committed.generation, ..made })
+                let warning = checkpoint.store(instance, intent, committed.generation);
+                Ok(Made { generation: committed.generation, warning, ..made })
             })
         }
     };

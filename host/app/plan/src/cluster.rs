@@ -1,4 +1,4 @@
-//! What planning reads of the topics, in either mode.
+//! What planning needs of the topics, in either mode.
 
 use std::sync::Arc;
 
@@ -7,12 +7,29 @@ use serde_json::Value;
 use weir_inspect::{NoRetention, Positions, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_pipeline::SchemaSource;
-use weir_pulsar_gateway::Gateway;
+use weir_pulsar_gateway::{Gateway, Origin};
 use weir_rocketmq::sample::Sample;
 use weir_types::access::Permission;
-use weir_types::{Mode, NamespaceName, TopicName};
+use weir_types::{MessagePosition, Mode, NamespaceName, Position, SeekTo, TopicName};
 
 use crate::error::{PlanError, PlanResult};
+
+/// A quarantined message.
+#[derive(Clone)]
+pub struct Quarantined {
+    /// Its partition.
+    pub partition: TopicName,
+    /// Its entry, and its index unless that is the whole entry.
+    pub origin: Origin,
+    /// On a gateway, the position of one of its dead letters.
+    pub letter: Option<Position>,
+}
+
+impl Quarantined {
+    pub(crate) fn first_message(&self) -> MessagePosition {
+        MessagePosition { position: self.origin.0, index: self.origin.1.unwrap_or(0) }
+    }
+}
 
 /// The embedded broker, or the Pulsar cluster behind a gateway. Except where noted, a topic is a non-partitioned topic or
 /// one partition.
@@ -51,6 +68,21 @@ pub trait Cluster: Send + Sync {
         topic: &'a TopicName,
         subscriptions: &'a [String],
     ) -> BoxFuture<'a, Result<Positions, ToolError>>;
+
+    /// Moves a subscription, which disconnects its consumers.
+    fn seek<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+        to: SeekTo,
+    ) -> BoxFuture<'a, Result<(), ToolError>>;
+
+    /// Returns all quarantined messages of a subscription. The topic may be partitioned.
+    fn quarantined<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Quarantined>, ToolError>>;
 
     /// Returns where a base topic is known to lack retention.
     fn missing_retention<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<NoRetention>>;

@@ -1,20 +1,24 @@
 //! Where a change is planned, and for whom.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 use weir_auth::{AuditLog, Caller};
+use weir_bucket::Bucket;
 use weir_commit::Committer;
 use weir_filter::Bindings;
 use weir_filter::consumer_filter::Allowed;
 use weir_inspect::DryRuns;
 use weir_listing::Listing;
 use weir_registry::Registry;
+use weir_state::SharedState;
 use weir_types::access::Permission;
 
 use crate::cluster::{Cluster, Groups};
 use crate::error::{PlanError, PlanResult};
+use crate::recovery::LocalRecoveries;
 
 /// The parts of a running weir that planning uses. Cheap to clone.
 #[derive(Clone)]
@@ -35,6 +39,10 @@ pub struct Instance {
     pub listing: Arc<Listing>,
     /// Changes those three.
     pub committer: Arc<Committer>,
+    /// The state that it shares with others, if `gateway.state` is set.
+    pub shared_state: Option<SharedState>,
+    /// What it knows of the running recoveries.
+    pub recoveries: Arc<LocalRecoveries>,
     /// Where changes are recorded.
     pub audit: AuditLog,
     /// The limit on concurrent scans of recent messages.
@@ -71,6 +79,39 @@ impl Instance {
         let extensions = Arc::clone(&self.extensions);
         let done = tokio::task::spawn_blocking(move || work(&extensions)).await;
         done.map_err(|error| PlanError::internal(format!("the operation was aborted: {error}")))
+    }
+
+    /// Uses the shared state's store, or without one the data directory, on a blocking thread.
+    pub(crate) async fn with_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Bucket) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let audit = self.audit.clone();
+        tokio::task::spawn_blocking(move || work(audit.store())).await?
+    }
+
+    /// Applies what other instances have just changed.
+    pub(crate) async fn refresh(&self) -> PlanResult<()> {
+        let Some(state) = self.shared_state.clone() else { return Ok(()) };
+        self.blocking(move |_| state.refresh()).await?.map_err(PlanError::internal)
+    }
+
+    /// Returns its name among the instances that share a state.
+    pub(crate) fn name(&self) -> Option<String> {
+        self.shared_state.as_ref().map(|state| state.instance().name)
+    }
+
+    /// Returns the other instances, except those that are known to be unreachable.
+    pub(crate) async fn live_peers(&self) -> Vec<String> {
+        let Some(state) = &self.shared_state else { return Vec::new() };
+        let (own, all) = (state.instance().name, state.instances().await);
+        all.into_iter().filter(|it| it.name != own && !it.is_unreachable).map(|it| it.name).collect()
+    }
+
+    /// Returns the name of an instance that has an earlier release, and may be filtering.
+    pub(crate) async fn earlier_peer(&self) -> PlanResult<Option<String>> {
+        let Some(state) = self.shared_state.clone() else { return Ok(None) };
+        self.blocking(move |_| state.earlier_instance()).await?.map_err(PlanError::internal)
     }
 }
 

@@ -118,6 +118,10 @@ impl PlanError {
         Self::new(ErrorKind::Invalid, reason)
     }
 
+    pub(crate) fn unavailable(reason: String) -> Self {
+        Self::new(ErrorKind::Unavailable, reason)
+    }
+
     pub(crate) fn internal(reason: impl std::fmt::Display) -> Self {
         Self::new(ErrorKind::Internal, reason.to_string())
     }
@@ -127,12 +131,13 @@ fn lines(problems: &[Problem]) -> String {
     Vec::from_iter(problems.iter().map(Problem::to_string)).join("\n")
 }
 
-/// Planning only reads, so it meets few of the embedded broker's errors.
+/// Planning only reads and seeks, so it meets few of the embedded broker's errors.
 impl From<BrokerError> for PlanError {
     fn from(error: BrokerError) -> Self {
         let kind = match &error {
             BrokerError::TopicNotFound(_)
             | BrokerError::NamespaceNotFound(_)
+            | BrokerError::SubscriptionNotFound(_)
             | BrokerError::TenantNotFound(_) => ErrorKind::NotFound,
             BrokerError::Closing(_) => ErrorKind::Unavailable,
             _ => ErrorKind::Internal,

@@ -1,4 +1,4 @@
-//! Planning of changes: their checks, their previews, manifests, and the recovery after a rollback. It knows nothing of HTTP.
+//! Planning of changes: their checks, their previews, manifests, and the recovery of missed messages. It knows nothing of HTTP.
 //!
 //! Reading order, bottom-up:
 //!
@@ -36,6 +36,6 @@ mod topics;
 #[cfg(test)]
 mod tests;
 
-pub use cluster::{Cluster, Groups};
+pub use cluster::{Cluster, Groups, Quarantined};
 pub use context::{Instance, Requester};
 pub use error::{ErrorKind, PlanError, PlanResult};

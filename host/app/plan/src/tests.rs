@@ -4,6 +4,7 @@ mod bindings;
 mod fake_cluster;
 mod manifests;
 mod previews;
+mod recoveries;
 mod rewinds;
 
 use std::fmt::Debug;
@@ -66,6 +67,8 @@ impl Site {
             extensions,
             bindings,
             listing,
+            shared_state: None,
+            recoveries: Arc::default(),
             audit: AuditLog::new(Bucket::directory(audit), spool),
             scans: DryRuns::default(),
             stop: CancellationToken::new(),

@@ -62,7 +62,7 @@ impl Admin {
         subscription: &str,
         target: QuarantineTarget<'_>,
     ) -> Result<QuarantineChanged, AdminError> {
-        self.change_quarantine("release", topic, subscription, target, &[]).await
+        self.change_quarantine("release", topic, subscription, target, self.quota_option()).await
     }
 
     /// Publishes a gateway's quarantined messages to the topic `to`, and removes them from the quarantine. With

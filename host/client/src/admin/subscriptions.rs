@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 
-use super::model::SubscriptionSummary;
+use super::model::{Rewind, SubscriptionSummary};
 use super::{Admin, AdminError};
 
 const PATH: &[&str] = &["weir", "v1", "subscriptions"];
@@ -35,7 +35,39 @@ impl Admin {
             ("position", to),
             ("force", &force.to_string()),
         ];
+        let query = [&query, self.quota_option()].concat();
         self.execute(self.call(Method::POST, &[PATH, &["rewind"]].concat(), &query)).await
+    }
+
+    /// Returns the messages that a subscription has missed since a time, in milliseconds since the Unix epoch. It starts at
+    /// `position`, which is as for a rewind, or else at the messages published since then.
+    ///
+    /// The recovery is complete unless the result is `busy`, or has a `problem` or `missing` messages.
+    ///
+    /// # Errors
+    /// 404 if the topic or subscription does not exist. 409 if the backlog would exceed a quota. See [`AdminError`].
+    pub async fn recover_subscription(
+        &self,
+        topic: &str,
+        subscription: &str,
+        since: u64,
+        position: Option<&str>,
+    ) -> Result<Rewind, AdminError> {
+        let since = since.to_string();
+        let mut query = vec![("topic", topic), ("subscription", subscription), ("since", &since)];
+        query.extend(position.map(|position| ("position", position)));
+        query.extend(self.quota_option());
+        self.fetch_json(self.call(Method::POST, &[PATH, &["recover"]].concat(), &query)).await
+    }
+
+    /// Sets whether a rewind, a recovery or a release from quarantine may make a backlog exceed a quota of the cluster.
+    #[must_use]
+    pub fn ignoring_quota(self, ignores_quota: bool) -> Self {
+        Self { ignores_quota, ..self }
+    }
+
+    pub(super) fn quota_option(&self) -> &'static [(&'static str, &'static str)] {
+        if self.ignores_quota { &[("ignore-quota", "true")] } else { &[] }
     }
 
     /// Stops delivery to a subscription on all instances, also from its retry topic, until it is resumed. It keeps its backlog.

@@ -331,7 +331,7 @@ fn pause_survives_a_restart_in_a_record_that_is_no_binding() {
         proposal.set_controls(vec![Control { subscriber: subscriber.clone(), pause, recovery: None }]);
         assert!(host.committer.try_commit(proposal, &()).unwrap());
     };
-    let (host, pause) = (Host::new(), Pause { by: "ops".to_owned(), since: 1, ends: BTreeMap::new() });
+    let (host, pause) = (Host::new(), Pause { by: "ops".to_owned(), since: 1 });
     set(&host, Some(pause.clone()));
     // A release without pauses must fail to read one.
     let [record] = host.storage.scan("bindings", "").unwrap().try_into().unwrap();

@@ -64,7 +64,7 @@ pub struct Bindings {
     refusals: Refusals,
     observations: Observations,
     acknowledgements: Arc<AckMemory>,
-    supervision: controls::Supervision,
+    recovery_ender: OnceLock<controls::RecoveryEnder>,
     /// Whether its changes concern no consumer.
     is_draft: bool,
 }
@@ -106,7 +106,7 @@ impl Bindings {
             refusals: Refusals::default(),
             observations: Observations::default(),
             acknowledgements: Arc::default(),
-            supervision: controls::Supervision::default(),
+            recovery_ender: OnceLock::new(),
             is_draft: false,
         }
     }

@@ -2,12 +2,11 @@
 //!
 //! They are stored and shared with the bindings. The serde names are the stored format.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use weir_text::ShellCommand;
-use weir_types::{Position, TopicName};
+use weir_types::TopicName;
 
 use crate::binding::Target;
 use crate::chain::PauseReason;
@@ -41,9 +40,6 @@ pub struct Pause {
     pub by: String,
     /// In milliseconds since the Unix epoch.
     pub since: u64,
-    /// For each partition, a position from which no entry has been delivered. It may be unknown.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub ends: BTreeMap<TopicName, Position>,
 }
 
 impl Control {

@@ -65,7 +65,7 @@ pub use binding::{
 };
 pub use bindings::activity::ChainActivity;
 pub use bindings::change::{Change, revision};
-pub use bindings::controls::{RecoveryEnder, Supervision};
+pub use bindings::controls::RecoveryEnder;
 pub use bindings::groups::{GroupSelection, MEMBER_TIMEOUT};
 pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};

@@ -81,6 +81,20 @@ impl Spans {
         self.bounds.last().map(|last| if last.index == 0 { last.position } else { next(last.position) })
     }
 
+    /// Returns the number of entries that each span touches, summed. A span must not cross ledgers.
+    pub fn count_entries(&self) -> u64 {
+        let count = |[start, end]: &[MessagePosition; 2]| {
+            (end.position.entry + u64::from(end.index > 0)).saturating_sub(start.position.entry)
+        };
+        self.bounds.as_chunks().0.iter().map(count).sum()
+    }
+
+    /// Returns at most `count` spans, from its end.
+    #[must_use]
+    pub fn last_spans(&self, count: usize) -> Self {
+        Self { bounds: self.bounds[self.bounds.len().saturating_sub(2 * count)..].to_vec() }
+    }
+
     /// Returns whether it has a message.
     pub fn contains(&self, message: MessagePosition) -> bool {
         self.bounds.partition_point(|bound| *bound <= message) % 2 == 1

@@ -50,7 +50,7 @@ pub use positions::{NoRetention, Positions};
 pub use quarantine::quarantine_row;
 pub use recording::{DecodeCache, RecordingHooks};
 pub use remote::{RemoteEvaluator, RemoteTag};
-pub use replay::missed::{Judges, Missed, Search};
+pub use replay::scan::ScannedEntry;
 pub use replay::{EntrySource, Replay, ReplayBatch, ShadowSubmission, Start};
 pub use roster::{Roster, RosterEntry, SubscriptionRoles};
 

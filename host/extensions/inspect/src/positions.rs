@@ -16,6 +16,8 @@ pub struct Positions {
     pub backlogs: BTreeMap<String, Position>,
     /// For each subscription, the messages that it has acknowledged. A cluster tells only of whole entries.
     pub acknowledged: BTreeMap<String, Spans>,
+    /// The position before which the topic has been compacted, if it has been.
+    pub compacted_before: Option<Position>,
 }
 
 impl Positions {
@@ -25,14 +27,34 @@ impl Positions {
         Some(start.max(Position::start_of(end.ledger)))
     }
 
-    /// Returns the number of stored entries from `start` to before `end`.
-    pub fn count(&self, start: Position, end: Position) -> u64 {
-        let within = |ledger: &Position| {
-            let [from, to] =
-                [start, end].map(|it| it.clamp(Position::start_of(ledger.ledger), *ledger).entry);
-            to.saturating_sub(from)
-        };
-        self.ends.iter().map(within).sum()
+    /// Returns the stored entries. Each span is within one ledger.
+    pub fn stored(&self) -> Spans {
+        let mut stored = Spans::default();
+        for end in &self.ends {
+            stored.push_entries(Position::start_of(end.ledger), *end);
+        }
+        stored
+    }
+
+    /// Returns those of `messages` that a subscription has not acknowledged.
+    pub fn backlog_in(&self, subscription: &str, messages: &Spans) -> Spans {
+        self.acknowledged
+            .get(subscription)
+            .map_or_else(|| messages.clone(), |acknowledged| messages.without(acknowledged))
+    }
+
+    /// Returns the position that is `entries` stored entries before `start`, or the first stored one.
+    pub fn back_from(&self, start: Position, mut entries: u64) -> Position {
+        let mut position = start;
+        for end in self.ends.iter().rev().filter(|end| end.ledger <= start.ledger) {
+            let last = start.min(*end);
+            let step = entries.min(last.entry);
+            if step > 0 {
+                position = Position { entry: last.entry - step, ..last };
+            }
+            entries -= step;
+        }
+        position
     }
 
     /// Like [`first_from`](Self::first_from), but returns the end of the topic if there is no such entry.

@@ -1,7 +1,7 @@
 //! Message sources for evaluation outside dispatch: batches for shadow-mode candidates, and replays of stored
 //! messages.
 
-pub(crate) mod missed;
+pub(crate) mod scan;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -186,10 +186,10 @@ impl Replay {
         Self { restriction: chain.map(|chain| (chain, Box::default())), ..self }
     }
 
-    /// Returns the publish time of the next entry, if it has one. Blocks on I/O.
-    pub fn next_publish_time(&mut self) -> Result<Option<u64>, ToolError> {
+    /// Returns the position of the next entry, and its publish time if it has one. Blocks on I/O.
+    pub fn peek(&mut self) -> Result<Option<(Position, Option<u64>)>, ToolError> {
         let entries = self.source.read(self.next, 1, 1)?;
-        Ok(entries.first().and_then(|entry| self.decoder.publish_time(&entry.bytes).ok()))
+        Ok(entries.first().map(|entry| (entry.position, self.decoder.publish_time(&entry.bytes).ok())))
     }
 
     /// Reads the next batch, or returns `None` at the end. Blocks on I/O.

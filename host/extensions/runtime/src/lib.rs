@@ -32,7 +32,6 @@ pub use artifact::{
     Strain, sniff,
 };
 pub use child::run_child_task;
-pub use component::clocks::varying_readings;
 pub use guest_log::{
     CapturedLine, LogCapture, LogContext, LogLagged, LogMetrics, in_shadow_mode, last_lines, lines_after,
     log_about_version, log_failure, log_metrics, take_failure_reasons, take_last_warning,

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tracing::{debug, warn};
 use weir_bucket::Bucket;
 use weir_commit::{Choices, Committer, FollowError, Generation};
-use weir_filter::control::{Control, Pause};
+use weir_filter::control::Control;
 use weir_filter::{Binding, BindingError, Coverage};
 use weir_model::{GatewayInstance, timestamp};
 use weir_registry::{ClassChanges, GroupCode, Inventory, Patience, Registry, Rest, retry};
@@ -448,12 +448,12 @@ impl Replica {
             contents
                 .bindings
                 .extend(bindings.iter().filter(|binding| !taken.contains(&binding.id())).cloned());
-            // Its recoveries and positions are those of its own broker.
+            // Its recoveries are those of its own broker.
             for Control { subscriber, pause, .. } in controls {
                 if let Some(pause) = pause
                     && contents.controls.iter().all(|it| it.subscriber != *subscriber)
                 {
-                    let pause = Some(Pause { ends: BTreeMap::new(), ..pause.clone() });
+                    let pause = Some(pause.clone());
                     contents.controls.push(Control { subscriber: subscriber.clone(), pause, recovery: None });
                 }
             }

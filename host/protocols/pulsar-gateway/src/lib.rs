@@ -74,6 +74,7 @@ use tools::grants::GrantCache;
 pub use tools::new_filter::FilterBringer;
 pub use tools::quarantine::counts::QuarantineSize;
 pub use tools::quarantine::{Destination, PageStart};
+pub use tools::storage_limits::{BacklogQuota, BacklogQuotas};
 
 /// Limit on the large commands that all clients together are sending, in bytes.
 /// A connection that would exceed it is closed.

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters |
 //! | `administration`, `quarantine`, `diagnosis`, `backlog_analysis`, `roles` | The operator's requests |
+//! | `storage_limits` | Backlog quotas and retention |
 //! | `grants` | The cluster's grants that allow them |
 //! | `broker_advice` | Warnings about the brokers' settings |
 //! | `admin_relay` | Clients' requests to Pulsar's admin API |
@@ -19,6 +20,7 @@ pub(crate) mod grants;
 pub(crate) mod new_filter;
 pub(crate) mod quarantine;
 mod roles;
+pub(crate) mod storage_limits;
 mod stored;
 
 use std::sync::Arc;

@@ -59,4 +59,9 @@ impl AuditLog {
             spool: Bucket::directory(spool),
         }))
     }
+
+    /// Returns its store, which also holds what recoveries exchange.
+    pub fn store(&self) -> &Bucket {
+        &self.0.bucket
+    }
 }

@@ -65,7 +65,7 @@ pub struct Recovery {
     pub may_reveal: bool,
 }
 
-/// A subscription that can be rewound after a rollback.
+/// A subscription that can be rewound after a rollback, or the result of its recovery.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
@@ -81,11 +81,14 @@ pub struct Rewind {
     /// The earliest publish time at those positions, or 0 if it is unknown. Prefer `position`, because the clocks of
     /// producers can be wrong.
     pub to: u64,
+    /// When the mistake was made, in milliseconds since the Unix epoch, if that is known. With `position`, it is the
+    /// `since` of a later recovery by hand.
+    pub mistake_time: Option<u64>,
     /// The publish time from which every partition still stores its messages. `None` if the topic stores none.
     pub oldest: Option<u64>,
     /// Which of the messages are no longer stored, with one text for each partition.
     pub missing: Vec<String>,
-    /// Whether connected consumers may still hold messages from before the rollback. Their acknowledgements can undo
+    /// Whether connected consumers may still hold messages. Their acknowledgements can undo
     /// the rewind, so stop them first.
     pub busy: bool,
     /// Whether its consumers have acknowledged cumulatively. One that keeps running drops the messages as duplicates.
@@ -93,14 +96,17 @@ pub struct Rewind {
     pub cumulative: bool,
     /// Whether the server has rewound it, or has found that it lacks no message.
     pub rewound: bool,
-    /// The number of acknowledged messages that it then gets. `None` if that is all of them.
+    /// The number of acknowledged messages that it then gets. They include any whose acknowledgement weir has forgotten. `None` if
+    /// they were not counted, as in a full rewind.
     pub returning: Option<u64>,
-    /// How many of those it may have had already.
+    /// All of those if there is a `doubt`, and otherwise 0.
     pub doubtful: u64,
-    /// Why it may get messages again.
+    /// Why it is likely to get messages again.
     pub doubt: Option<String>,
     /// Why it was not rewound, or what may undo that.
     pub problem: Option<String>,
+    /// What else to know about it. The recovery is complete nevertheless.
+    pub note: Option<String>,
 }
 
 impl Rewind {

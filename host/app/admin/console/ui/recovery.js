@@ -1,7 +1,7 @@
 // The recovery of what an undone change has rejected: the choice before a rollback, and the result after it.
 
 import { fill, h } from "../lib/dom.js";
-import { count, plural, shortTopic, time } from "../lib/format.js";
+import { plural, shortTopic, time } from "../lib/format.js";
 import { remember } from "../lib/links.js";
 import { badge, card, failure, notice, padded } from "./content.js";
 import { button, checkbox } from "./controls.js";
@@ -13,7 +13,7 @@ import { rewind } from "./rewind.js";
  * @param {boolean} hasVerdicts False for a lister, which rejects no messages. */
 export function recoveryChoice(hasVerdicts = true) {
   const box = checkbox("Return the messages that Pulsar subscriptions have missed", hasVerdicts);
-  const hint = "Their consumers reconnect. If you decide later, a rewind also repeats the accepted messages.";
+  const hint = "Their consumers reconnect. Messages whose acknowledgement weir has forgotten arrive twice.";
   return { node: hasVerdicts && h("div", "", box.node, h("small", "", hint)), read: box.read };
 }
 
@@ -30,7 +30,7 @@ function stateOf(row) {
   if (!rewound) return missing.length ? badge("may be incomplete", "warn") : badge("retained", "good");
   const text =
     returning === null
-      ? "gets all since the mistake again"
+      ? "gets its missed messages back"
       : returning
         ? `gets ${plural(returning, "message")} back`
         : "has missed none";
@@ -40,15 +40,13 @@ function stateOf(row) {
 }
 
 /** @param {Rewind} row */
-const notesOf = ({ missing, rewound, busy, doubt, doubtful, problem }) =>
+const notesOf = ({ missing, rewound, busy, doubt, note, problem }) =>
   [
-    doubt && (doubtful ? `${count(doubtful)} of them may be duplicates: ${doubt}` : doubt),
+    doubt && `Messages may arrive twice, because ${doubt}.`,
+    note,
     problem,
     ...missing,
-    busy &&
-      (rewound
-        ? "Acknowledgements of its consumers can undo this. Stop them, and rewind."
-        : "Stop its consumers first, or they can undo the rewind."),
+    busy && rewound && "Acknowledgements of its consumers can undo this. Stop them, and rewind.",
   ].map((text) => text && h("small", "", text));
 
 /** @param {Page} page
@@ -70,7 +68,7 @@ function rewindList(page, { rewinds }) {
           "Action",
           (row) =>
             row.position && isOpen(row)
-              ? button("Rewind", () => rewind(row, row.position), { style: "small" })
+              ? button("Rewind", () => rewind(page.session, row, row.position, row["mistake-time"]), { style: "small" })
               : "–",
           "fit",
         ],
@@ -85,7 +83,7 @@ function summaryOf({ since, rewinds }) {
   const rejected = `Messages that were rejected ${since ? `since ${time(since)}` : "meanwhile"}`;
   if (!rewinds.length) return `${rejected} stay acknowledged. There is no Pulsar subscription to rewind.`;
   return rewinds.some(isOpen)
-    ? `${rejected} stay acknowledged unless they are returned. A rewind also repeats the accepted ones.`
+    ? `${rejected} stay acknowledged until a rewind returns them.`
     : `${rejected} return as the list shows.`;
 }
 

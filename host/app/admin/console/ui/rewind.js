@@ -1,8 +1,8 @@
-// The dialog that rewinds a subscription.
+// The dialog that rewinds a subscription, or returns only the messages that it has missed.
 
 import { call } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { shortTopic } from "../lib/format.js";
+import { plural, shortTopic } from "../lib/format.js";
 import { notice } from "./content.js";
 import { checkbox, field, input, select } from "./controls.js";
 import { confirm } from "./dialogs.js";
@@ -13,20 +13,44 @@ const POSITIONS = [
   ["earliest", "The earliest stored message"],
 ];
 
-/** @param {{ topic: string, subscription: string }} target
- * @param {string} [proposed] Message ids, or `earliest`. */
-export function rewind({ topic, subscription }, proposed) {
+/** Says what a recovery has done, and what is left to do.
+ * @param {Rewind} result */
+function describe({ subscription, returning, doubt, note, problem, missing, busy }) {
+  const amount = returning === null ? "its missed messages" : plural(returning, "message");
+  const twice = doubt ? `Messages may arrive twice, because ${doubt}` : "Any that weir has forgotten arrive twice";
+  const left = [problem, ...missing, busy && "its consumers held messages; stop them, and repeat this"].filter(Boolean);
+  return [
+    `Subscription ${subscription} ${returning === 0 ? "has missed no message" : `gets ${amount} back`}`,
+    returning !== 0 && twice,
+    note && `Note: ${note}`,
+    left.length > 0 && `The recovery is incomplete: ${left.join("; ")}`,
+  ]
+    .filter(Boolean)
+    .join(". ");
+}
+
+/** @param {Session} session
+ * @param {{ topic: string, subscription: string }} target
+ * @param {string} [proposed] Message ids, or `earliest`.
+ * @param {number | null} [mistakeTime] The time since which acknowledged messages are skipped. */
+export function rewind(session, { topic, subscription }, proposed, mistakeTime) {
   const kind = select(POSITIONS, { onchange: adapt });
   const time = input({ type: "datetime-local", step: "any", required: true });
   const id = input({ required: true, placeholder: "ledger:entry:partition", oninput: adapt });
   const extent = h("div");
   const [timeField, idField] = [field("Time", time, "In your time zone."), field("Message id", id)];
   const force = checkbox("Even if this skips unacknowledged messages");
+  const onlyMissed = checkbox("Skip the messages that consumers have acknowledged since then", !!mistakeTime);
+  const ignoreQuota = checkbox("Even if the backlog then exceeds a quota");
+  onlyMissed.node.addEventListener("change", adapt);
+  ignoreQuota.node.hidden = session.mode !== "gateway";
+  const isRecovery = () => !onlyMissed.node.hidden && onlyMissed.read();
 
   function adapt() {
     timeField.hidden = time.disabled = kind.value !== "time";
     idField.hidden = id.disabled = kind.value !== "message";
-    force.node.hidden = kind.value === "earliest";
+    onlyMissed.node.hidden = kind.value !== "time" && !mistakeTime;
+    force.node.hidden = kind.value === "earliest" || isRecovery();
     fill(extent, partitions() && notice("plain", `It moves in ${partitions()}, and stays in any other.`));
   }
 
@@ -59,15 +83,16 @@ export function rewind({ topic, subscription }, proposed) {
     id.value = proposed;
   }
   adapt();
-  const effect = `The subscription ${subscription} of ${shortTopic(topic)} gets the stored messages from this position again, including those that it has acknowledged. The active filters evaluate them, and its consumers reconnect.`;
-  const body = [h("p", "", effect), field("Rewind to", kind), timeField, idField, extent, force.node];
+  const effect = `The subscription ${subscription} of ${shortTopic(topic)} gets the stored messages from this position again. The active filters evaluate them, and its consumers reconnect.`;
+  const options = [onlyMissed.node, force.node, ignoreQuota.node];
+  const body = [h("p", "", effect), field("Rewind to", kind), timeField, idField, extent, options];
   confirm({ title: "Rewind this subscription?", body, label: "Rewind" }, async () => {
-    await call("POST", "subscriptions/rewind", {
-      topic,
-      subscription,
-      position: position(),
-      force: force.read(),
-    });
+    const request = { topic, subscription, "ignore-quota": ignoreQuota.read() };
+    if (isRecovery()) {
+      const start = kind.value === "time" ? { since: position() } : { since: mistakeTime, position: position() };
+      return { lasting: describe(await call("POST", "subscriptions/recover", { ...request, ...start })) };
+    }
+    await call("POST", "subscriptions/rewind", { ...request, position: position(), force: force.read() });
     return `Subscription ${subscription} rewound${partitions() && ` in ${partitions()}`}`;
   });
 }

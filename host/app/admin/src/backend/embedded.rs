@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
-use weir_broker::{Broker, BrokerError, Measured, PolicyScope, Retention};
+use weir_broker::{Broker, BrokerError, MAX_QUARANTINE_PAGE, Measured, PolicyScope, Retention};
 use weir_inspect::{
     BacklogAnalysis, Diagnosis, Inspector, NoRetention, Positions, Replay, Start, SubscriptionRoles,
     ToolError,
@@ -16,7 +16,7 @@ use weir_inspect::{
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayStatus;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
-use weir_plan::{Cluster, PlanResult};
+use weir_plan::{Cluster, PlanResult, Quarantined};
 use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
@@ -91,6 +91,7 @@ impl Cluster for EmbeddedBackend {
                 floor: topic.floor(),
                 backlogs: BTreeMap::new(),
                 acknowledged: BTreeMap::new(),
+                compacted_before: None,
             };
             for name in subscriptions {
                 let start = match topic.peek(name, 1).await {
@@ -102,6 +103,39 @@ impl Cluster for EmbeddedBackend {
                 positions.acknowledged.insert(name.clone(), topic.acknowledged(name)?);
             }
             Ok(positions)
+        })
+    }
+
+    fn seek<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+        to: SeekTo,
+    ) -> BoxFuture<'a, Result<(), ToolError>> {
+        Box::pin(async move { Ok(self.broker.topic(topic, false).await?.seek(subscription, to).await?) })
+    }
+
+    fn quarantined<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Quarantined>, ToolError>> {
+        Box::pin(async move {
+            let mut all = Vec::new();
+            for partition in self.partitions(topic).await? {
+                let (stored, mut after) = (self.broker.topic(&partition, false).await?, None);
+                while stored.subscriptions().iter().any(|it| it == subscription) {
+                    let rows = stored.quarantined(subscription, after, MAX_QUARANTINE_PAGE).await?;
+                    let Some(last) = rows.last() else { break };
+                    after = Some(last.location);
+                    all.extend(rows.iter().map(|row| Quarantined {
+                        partition: partition.clone(),
+                        origin: (row.location.position, Some(row.location.index)),
+                        letter: None,
+                    }));
+                }
+            }
+            Ok(all)
         })
     }
 
@@ -209,15 +243,6 @@ impl Backend for EmbeddedBackend {
         Box::pin(async move {
             Ok(self.broker.topic(topic, false).await?.analyze_backlog(subscription, from).await?)
         })
-    }
-
-    fn seek<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), ToolError>> {
-        Box::pin(async move { Ok(self.broker.topic(topic, false).await?.seek(subscription, to).await?) })
     }
 
     fn delete_subscription<'a>(

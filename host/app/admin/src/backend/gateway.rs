@@ -14,7 +14,7 @@ use weir_inspect::{
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_model::{GatewayStatus, GatewaySubscription};
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
-use weir_plan::{Cluster, PlanResult};
+use weir_plan::{Cluster, PlanResult, Quarantined};
 use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
@@ -83,6 +83,28 @@ impl Cluster for GatewayBackend {
         subscriptions: &'a [String],
     ) -> BoxFuture<'a, Result<Positions, ToolError>> {
         Box::pin(self.0.positions(topic, subscriptions))
+    }
+
+    fn seek<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+        to: SeekTo,
+    ) -> BoxFuture<'a, Result<(), ToolError>> {
+        Box::pin(async move { self.0.seek(topic, subscription, to).await })
+    }
+
+    fn quarantined<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Quarantined>, ToolError>> {
+        Box::pin(async move {
+            let letters = self.0.dead_letters(topic, subscription).await?.into_iter();
+            Ok(letters
+                .map(|(partition, origin, letter)| Quarantined { partition, origin, letter: Some(letter) })
+                .collect())
+        })
     }
 
     fn missing_retention<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<NoRetention>> {
@@ -167,15 +189,6 @@ impl Backend for GatewayBackend {
         from: Option<Position>,
     ) -> BoxFuture<'a, Result<BacklogAnalysis, ToolError>> {
         Box::pin(async move { self.0.analyze_backlog(topic, subscription, from).await })
-    }
-
-    fn seek<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), ToolError>> {
-        Box::pin(async move { self.0.seek(topic, subscription, to).await })
     }
 
     fn delete_subscription<'a>(

@@ -95,6 +95,7 @@ const WEIR: &[Row] = &[
     ("GET", "/message/why", Subscriber),
     ("GET", "/messages", TopicOwner),
     ("GET DELETE", "/subscriptions", TopicOwner),
+    ("POST", "/subscriptions/recover", TopicOwner),
     ("POST", "/subscriptions/rewind", TopicOwner),
     ("POST", "/subscriptions/assign", TopicOwner),
     ("POST", "/subscriptions/pause", TopicOwner),

@@ -48,6 +48,7 @@ pub(crate) const KNOWN_PARAMS: &[&str] = &[
     "from",
     "getEarliestTimeInBacklog",
     "group",
+    "ignore-quota",
     "includeSystemTopic",
     "initialPosition",
     "instance",

@@ -10,8 +10,10 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_filter::chain::TenantActivity;
+use weir_filter::recovery::Phase;
 use weir_filter::{Applicant, ConsumerRefusal, PauseStatus, Target};
 use weir_model::{ErrorCode, Notice, timestamp};
+use weir_plan::recovery::Progress;
 use weir_pulsar_gateway::Gateway;
 use weir_types::TopicName;
 
@@ -119,6 +121,11 @@ impl Attention {
         Self { code: Some(code), ..Self::new(AttentionKind::Paused, reason) }
     }
 
+    fn is_same_recovery(&self, other: &Self) -> bool {
+        (self.kind, self.at, &self.topic, &self.subscription)
+            == (other.kind, other.at, &other.topic, &other.subscription)
+    }
+
     /// Returns the tenant whose admins may see it.
     pub(crate) fn tenant(&self) -> Option<String> {
         match &self.topic {
@@ -206,7 +213,7 @@ pub(crate) fn share(admin: &Arc<Admin>) {
     state.share_notices(move || {
         let Some(admin) = admin.upgrade() else { return Vec::new() };
         let scan = admin.console.scan.get(&admin);
-        let problems = problems(&admin).map(|item| serde_json::json!(item));
+        let problems = problems(&admin).chain(driven_recoveries(&admin)).map(|item| serde_json::json!(item));
         let chosen = super::chosen_classes::of_instance(&admin).into_iter().map(|it| serde_json::json!(it));
         problems.chain(chosen).chain(scan.items.iter().map(|item| serde_json::json!(item))).collect()
     });
@@ -241,7 +248,13 @@ pub(crate) async fn find(
                 }]
             }
         };
-        items.extend(others.into_iter().filter(is_wanted));
+        for other in others.into_iter().filter(is_wanted) {
+            if other.kind != AttentionKind::Recovering {
+                items.push(other);
+            } else if let Some(own) = items.iter_mut().find(|own| own.is_same_recovery(&other)) {
+                own.reason = other.reason;
+            }
+        }
     }
     // Several instances can have the same stored stop.
     let mut stops = HashSet::new();
@@ -272,7 +285,7 @@ pub(crate) async fn find(
 
 /// Returns the pauses and recoveries, which are the same on every instance.
 fn controls(admin: &Admin) -> Vec<Attention> {
-    let (mut items, progress) = (Vec::new(), admin.bindings.supervision().progress.lock().clone());
+    let (mut items, progress) = (Vec::new(), admin.recoveries.progress());
     for control in admin.bindings.controls() {
         let item =
             |kind, reason| Attention::of_target(kind, reason, &control.subscriber.0, &control.subscriber.1);
@@ -285,15 +298,39 @@ fn controls(admin: &Admin) -> Vec<Attention> {
             });
         }
         if let Some(recovery) = &control.recovery {
-            let progress = progress.get(&control.subscriber);
-            let reason = progress.map_or_else(
-                || "a recovery has started".to_owned(),
-                |(passed, all)| format!("a recovery has passed {passed} of {all} entries"),
-            );
+            let reason = match (&recovery.phase, progress.get(&control.subscriber)) {
+                (Phase::Searching(_), _) => "a recovery is searching for the missed messages".to_owned(),
+                (Phase::Moving, _) => "a recovery is moving the cursors".to_owned(),
+                (Phase::Delivering, Some(progress)) => describe_progress(*progress),
+                (Phase::Delivering, None) => "a recovery has started".to_owned(),
+            };
             items.push(Attention { at: Some(recovery.id), ..item(AttentionKind::Recovering, reason) });
         }
     }
     items
+}
+
+fn describe_progress(Progress { passed, total, is_stalled }: Progress) -> String {
+    let stall =
+        if is_stalled { ", and has not advanced for an hour; check that a consumer is running" } else { "" };
+    format!("a recovery has passed {passed} of {total} entries{stall}")
+}
+
+/// Returns the recoveries that this instance drives, for the others to show their progress.
+fn driven_recoveries(admin: &Admin) -> impl Iterator<Item = Attention> + use<> {
+    let (mut items, driven) = (Vec::new(), admin.recoveries.progress());
+    for (subscriber, progress) in driven {
+        let item = Attention::of_target(
+            AttentionKind::Recovering,
+            describe_progress(progress),
+            &subscriber.0,
+            &subscriber.1,
+        );
+        items.extend(
+            admin.bindings.control(subscriber).recovery.map(|it| Attention { at: Some(it.id), ..item }),
+        );
+    }
+    items.into_iter()
 }
 
 /// Returns the quarantines whose backlog a gateway has measured. They are the same on every instance.

@@ -100,12 +100,12 @@ async fn change_without_request<T: Send + 'static, R: Recorder>(
         let _turn = turn;
         make(&instance, intent, edit)
     });
-    let Made { value, generation, listers, .. } =
+    let Made { value, generation, listers, warning, .. } =
         made.await?.map_err(|error| match error.downcast::<StoreError>() {
             Ok(error) => error.into(),
             Err(error) => ApiError::internal(format!("cannot persist the change: {error}")),
         })??;
-    let mut changed = Changed { value, warnings: Vec::new(), unconfirmed: None, listers };
+    let mut changed = Changed { value, warnings: Vec::from_iter(warning), unconfirmed: None, listers };
     if intent == Intent::Preview {
         changed.warnings.extend(admin.shared_state.as_ref().and_then(SharedState::warning_of_lost_peers));
     }

@@ -5,14 +5,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_model::{Recovery, Rollback, RolledBack, timestamp};
 use weir_plan::audit::{ACCEPTANCE, digest};
-use weir_plan::recovery::{Former, PreviousConfig, Subject, Undone};
+use weir_plan::recovery::{PreviousConfig, Subject, Undone};
 use weir_registry::{ClassChange, ClassRequests as _, Edits, RollbackError};
 use weir_text::ShellCommand;
 use weir_types::ClassName;
 
 use super::change::Intent;
 use super::class_change::{ClassRequest, change_class};
-use super::recovery::{RollbackResponse, take_former, with_recovery};
+use super::recovery::{RollbackResponse, with_recovery};
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -58,9 +58,7 @@ pub(super) async fn rollback(
         return roll_back_config(&access, class, request, recover).await;
     }
     let subject = Subject::Class(class.clone());
-    let (name, version) = (class.clone(), to.clone());
-    let former =
-        take_former(&access, recover, move |it| Former::of_class(it, &name, version.as_deref())).await?;
+    access.admin.refresh().await?;
     let previous = access.admin.extensions.info(&class).map(|info| info.previous).unwrap_or_default();
     let requester = format!("a request from {}", access.peer);
     let describe = move |it: &ClassChange| {
@@ -85,10 +83,9 @@ pub(super) async fn rollback(
         since: replaced_at.map_or(0, timestamp),
         state: access.admin.bindings.draft(None),
         is_removal: false,
-        former,
     };
     let is_unchanged = restored.sha256 == restored.from_sha256;
-    Ok(with_recovery(&access, changed, undone, is_unchanged).await?.allow_unconfirmed())
+    Ok(with_recovery(&access, changed, undone, is_unchanged, recover).await?.allow_unconfirmed())
 }
 
 /// A group's consumers send their class again, so only they can replace it.
@@ -132,21 +129,14 @@ async fn roll_back_config(
             "{class} has no previous configuration; set the right one with `{configure}`, and rewind by hand"
         ))
     })?;
-    let (name, corrected) = (class.clone(), Some(previous.clone()).filter(PreviousConfig::was_reverted));
     let previous = previous.rollback_target(info.config.as_ref());
     let is_unchanged = previous.config == info.config;
-    let take = move |it: &_| match is_unchanged && corrected.is_none() {
-        true => Former::gone(),
-        false => Former::of_config(it, &name, corrected.as_ref()),
-    };
-    let former = take_former(access, recover, take).await?;
     let undone = Undone {
         subject: Subject::Config(class.clone()),
         restored: previous.version(),
         since: previous.until,
         state: admin.bindings.draft(None),
         is_removal: false,
-        former,
     };
     let sha256 = digest(previous.config.as_ref(), None);
     let describe = move |_: &ClassChange| (sha256.clone(), Some("to the previous configuration".to_owned()));
@@ -163,5 +153,7 @@ async fn roll_back_config(
         version: info.summary.version,
         configuration_too: true,
     };
-    Ok(with_recovery(access, changed.map(|()| restored), undone, is_unchanged).await?.allow_unconfirmed())
+    Ok(with_recovery(access, changed.map(|()| restored), undone, is_unchanged, recover)
+        .await?
+        .allow_unconfirmed())
 }

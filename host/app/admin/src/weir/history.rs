@@ -8,12 +8,12 @@ use weir_filter::{
 };
 use weir_model::{BindingRevision, RestoredBinding};
 use weir_plan::bindings::details;
-use weir_plan::recovery::{Former, Subject, Undone};
+use weir_plan::recovery::{Subject, Undone};
 use weir_text::ShellCommand;
 use weir_types::ClassName;
 
 use super::bindings::{self, BindingSelector};
-use super::recovery::{RollbackResponse, take_former, with_recovery};
+use super::recovery::{RollbackResponse, with_recovery};
 use crate::Shared;
 use crate::blocking::blocking;
 use crate::http::access::Access;
@@ -79,17 +79,6 @@ async fn roll_back(
     }
     change.binding = stored_binding(undone.before)?;
     let is_unchanged = change.binding == current;
-    let (id, mut wrong) = (change.id.clone(), Vec::new());
-    if recover {
-        let later = read(&access, &change, Revisions::After(undone.number.saturating_sub(1))).await?;
-        for binding in later.into_iter().map(|it| stored_binding(it.after)).chain([Ok(current.clone())]) {
-            let binding = binding?;
-            if binding != change.binding && !wrong.contains(&binding) {
-                wrong.push(binding);
-            }
-        }
-    }
-    let former = take_former(&access, recover, move |it| Former::of_binding(it, &id, &wrong)).await?;
     let (state, changes) = match is_unchanged {
         true if !for_rewind => return Err(ApiError::conflict("the binding is already in that state")),
         true => (state_with(admin, stored_binding(undone.after)?).await?, Vec::new()),
@@ -113,9 +102,10 @@ async fn roll_back(
         since: undone.time,
         state,
         is_removal: to.is_none() && current.is_none(),
-        former,
     };
-    Ok(with_recovery(&access, changed.map(|_| restored), undone, is_unchanged).await?.allow_unconfirmed())
+    Ok(with_recovery(&access, changed.map(|_| restored), undone, is_unchanged, recover)
+        .await?
+        .allow_unconfirmed())
 }
 
 fn stored_binding(details: Option<weir_model::Binding>) -> ApiResult<Option<Binding>> {

@@ -1,23 +1,19 @@
 //! The routes that pause and resume a subscription or a RocketMQ group.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use axum::http::StatusCode;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
-use tracing::info;
 use weir_filter::binding::check_rocketmq_topic;
 use weir_filter::control::{Control, Pause, Subscriber, subscriber};
 use weir_filter::{Bindings, Target, tenant_of_target};
-use weir_inspect::ToolError;
 use weir_model::{AuditRecord, timestamp};
-use weir_types::{Domain, Position, TopicName};
+use weir_types::{Domain, TopicName};
 
 use super::change::{Changed, change_controls};
-use super::subscription_tools::{CONCURRENT_PARTITIONS, find};
+use super::subscription_tools::find;
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -102,18 +98,13 @@ async fn pause(
                 "{MAX_PAUSES} subscriptions are paused, which is the limit"
             )));
         }
-        let new = || Pause { by: by.clone(), since: timestamp(SystemTime::now()), ends: BTreeMap::new() };
-        let since = control.pause.get_or_insert_with(new).since;
-        Ok((vec![control], since, is_new.then(|| caller.announcer("subscription.pause", record_of(&key)))))
+        let new = || Pause { by: by.clone(), since: timestamp(SystemTime::now()) };
+        control.pause.get_or_insert_with(new);
+        Ok((vec![control], (), is_new.then(|| caller.announcer("subscription.pause", record_of(&key)))))
     };
     let mut changed = change_controls(admin, edit).await?;
     changed.warnings.extend(unchecked.map(|reason| format!("cannot check that the name is right: {reason}")));
-    if changed.unconfirmed.is_none()
-        && let Ok(Err(error)) = timeout(CLUSTER_TIMEOUT, note_ends(admin, subscriber, changed.value)).await
-    {
-        info!(reason = error.reason, "a rewind will not know where the pause began");
-    }
-    Ok(changed.map(|_| StatusCode::NO_CONTENT))
+    Ok(changed.map(|()| StatusCode::NO_CONTENT))
 }
 
 /// Refuses a mistyped name, and a pause that would lose messages.
@@ -141,25 +132,6 @@ async fn check(admin: &Admin, (target, name): &Subscriber) -> ApiResult<()> {
             Ok(())
         }
     }
-}
-
-/// Stores where the partitions end, now that no instance delivers. A rewind then knows that no consumer holds later entries.
-async fn note_ends(admin: &Admin, subscriber: Subscriber, since: u64) -> ApiResult<()> {
-    let (Target::Topic(topic), None) = (&subscriber.0, admin.instance().own_broker) else { return Ok(()) };
-    let end_of = |partition: TopicName| async move {
-        let end = admin.backend().positions(&partition, &[]).await?.next_from(Position::MAX);
-        Ok::<_, ToolError>((partition, end))
-    };
-    let ends = stream::iter(admin.backend().partitions(topic).await?).map(end_of);
-    let ends: BTreeMap<_, _> = ends.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
-    let edit = move |state: &Bindings| {
-        let mut control = state.control(subscriber.clone());
-        if let Some(pause) = control.pause.as_mut().filter(|it| it.since == since && it.ends.is_empty()) {
-            pause.ends.clone_from(&ends);
-        }
-        Ok((vec![control], (), ()))
-    };
-    change_controls(admin, edit).await.map(drop)
 }
 
 async fn resume(

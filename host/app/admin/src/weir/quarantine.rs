@@ -37,8 +37,7 @@ pub(crate) trait Quarantine: Send + Sync {
         &'a self,
         access: &'a Access,
         params: &'a SelectParams,
-        to: Option<TopicName>,
-        force: bool,
+        options: ReleaseOptions,
     ) -> BoxFuture<'a, ApiResult<QuarantineChanged>>;
 
     /// Returns the number of messages that were dropped.
@@ -109,6 +108,16 @@ struct ReleaseParams {
     /// Allows `to` to be the topic that they came from, or to lack its required bindings.
     #[serde(default)]
     force: bool,
+    /// Releases even if the rewound backlog exceeds a quota of the cluster.
+    #[serde(default, rename = "ignore-quota")]
+    ignore_quota: bool,
+}
+
+/// See [`ReleaseParams`].
+pub(crate) struct ReleaseOptions {
+    to: Option<TopicName>,
+    force: bool,
+    ignore_quota: bool,
 }
 
 impl SelectParams {
@@ -150,7 +159,7 @@ async fn release(
     access: Access,
     QueryParams(params): QueryParams<ReleaseParams>,
 ) -> ApiResult<Json<QuarantineChanged>> {
-    let ReleaseParams { topic, subscription, message, all, to, force } = params;
+    let ReleaseParams { topic, subscription, message, all, to, force, ignore_quota } = params;
     if force && to.is_none() {
         return Err(ApiError::bad_request("force=true applies only with to=TOPIC"));
     }
@@ -158,7 +167,13 @@ async fn release(
         access.require_originals(&topic).await?;
     }
     let params = SelectParams { topic, subscription, message, all };
-    access.admin.backend().quarantine().release(&access, &params, to, force).await.map(Json)
+    access
+        .admin
+        .backend()
+        .quarantine()
+        .release(&access, &params, ReleaseOptions { to, force, ignore_quota })
+        .await
+        .map(Json)
 }
 
 async fn drop_messages(

@@ -1,20 +1,25 @@
-//! The route that moves a subscription.
+//! The routes that move a subscription: a full rewind, and the recovery of its missed messages.
 
 use std::collections::BTreeMap;
 use std::slice::from_ref;
 use std::time::SystemTime;
 
+use axum::Json;
 use axum::http::StatusCode;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_inspect::ToolError;
+use weir_inspect::{Start, ToolError};
 use weir_model::{ErrorCode, Rewind, timestamp};
 use weir_plan::Instance;
-use weir_plan::recovery::{RewindCheck, describe_missing, publish_time, record_rewind};
-use weir_types::{MessagePosition, Position, SeekTo, TopicName};
+use weir_plan::recovery::{
+    MissedSince, RewindCheck, RewindRecord, check_full_rewind, describe_missing, publish_time,
+    recover_by_hand,
+};
+use weir_types::{Domain, MessagePosition, Position, SeekTo, TopicName};
 
 use super::quarantine::MessageId;
+use super::recovery::screen;
 use super::subscription_tools::{CONCURRENT_PARTITIONS, apply, find};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -27,7 +32,8 @@ const MAX_DESCRIBED: usize = 4;
 
 pub(crate) fn routes() -> Api {
     let rewind = post(rewind, "Move a subscription to earliest, latest, a time or a message id");
-    Api::new().route("/subscriptions/rewind", rewind)
+    let recover = post(recover, "Return the messages that a subscription has missed since a time");
+    Api::new().route("/subscriptions/rewind", rewind).route("/subscriptions/recover", recover)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -41,6 +47,64 @@ struct RewindParams {
     /// Answers 412 after the move if a cumulative acknowledgement may undo it.
     #[serde(default)]
     verify: bool,
+    /// Moves it even if its backlog then exceeds a quota of the cluster.
+    #[serde(default, rename = "ignore-quota")]
+    ignore_quota: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+struct RecoverParams {
+    topic: TopicName,
+    subscription: String,
+    /// In milliseconds since the Unix epoch. What consumers have acknowledged since then is skipped.
+    since: u64,
+    /// Where to start, as for a rewind. By default, that is the first message published at `since`, or an older backlog
+    /// that a change since then has recorded.
+    position: Option<String>,
+    /// Starts even if the backlog then exceeds a quota of the cluster.
+    #[serde(default)]
+    ignore_quota: bool,
+}
+
+async fn recover(
+    access: Access,
+    QueryParams(params): QueryParams<RecoverParams>,
+    _: NoBody,
+) -> ApiResult<Json<Rewind>> {
+    let RecoverParams { topic, subscription, since, position, ignore_quota } = params;
+    if topic.domain() != Domain::Persistent {
+        return Err(ApiError::conflict(format!("{topic} is non-persistent and stores no messages")));
+    }
+    if since > timestamp(SystemTime::now()) {
+        return Err(ApiError::bad_request(
+            "the time is in the future; give it in UTC, or as an age such as 15m",
+        ));
+    }
+    let all = access.admin.backend().partitions(&topic).await?;
+    find(&access.admin, &all, &subscription).await?;
+    let start = |to| match to {
+        SeekTo::Latest => Err(ApiError::bad_request("a recovery cannot start at latest")),
+        SeekTo::Earliest => Ok(Start::Since(0)),
+        SeekTo::PublishTime(time) => Ok(Start::Since(time)),
+        SeekTo::Position(position) | SeekTo::Message(MessagePosition { position, .. }) => {
+            Ok(Start::At(position))
+        }
+    };
+    let partitions = match position {
+        Some(position) => {
+            let starts = parse(&topic, all, &position)?
+                .into_iter()
+                .map(|(partition, to)| Ok((partition, Some(start(to)?))));
+            starts.collect::<ApiResult<_>>()?
+        }
+        None => all.into_iter().map(|partition| (partition, None)).collect(),
+    };
+    access.peer.activity.enter("finding the messages that the subscription has missed");
+    let missed = MissedSince { subscription, time: since, partitions, ignores_quota: ignore_quota };
+    let mut rewind = recover_by_hand(&access.requester(), &topic, missed).await?;
+    screen(&access, &mut rewind);
+    Ok(Json(rewind))
 }
 
 async fn rewind(
@@ -56,10 +120,11 @@ async fn rewind(
     let checks =
         Vec::from_iter(moves.iter().map(|(partition, to)| check(&instance, &params, partition, *to).boxed()));
     let missing: Vec<_> = stream::iter(checks).buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+    let mut warnings = check_full_rewind(&instance, subscription, &moves, params.ignore_quota).await?;
     for moved in if position.contains(':') { &partitions[..] } else { from_ref(topic) } {
         admin.bindings.end_recovery(moved, subscription).await.map_err(ToolError::Cluster)?;
     }
-    record_rewind(&instance, subscription, &moves).await?;
+    let record = RewindRecord::of_full_rewind(&instance, subscription, &moves).await?;
     let verification = match params.verify {
         true => Some(RewindCheck::begin(&instance, &partitions, subscription).await?),
         false => None,
@@ -68,6 +133,7 @@ async fn rewind(
         moves.iter().map(|(partition, to)| admin.backend().seek(partition, subscription, *to)).collect();
     let detail = format!("subscription {subscription:?}, to {position}");
     let status = apply(&access, "subscription.rewind", topic, detail, changes).await?;
+    record.finish(&instance).await;
     if let Some(verification) = verification
         && let Some(left) = verification.finish(&instance).await?
     {
@@ -79,15 +145,15 @@ async fn rewind(
 
     // Pulsar does not tell whether it has deleted earlier ledgers, so only a topic without any message is worth a warning.
     let is_unknown = position == Rewind::EARLIEST && instance.cluster.gateway().is_some();
-    if is_unknown && missing.iter().flatten().any(|it| it.has_messages) {
-        return Ok(Warned(status, None));
+    if !is_unknown || missing.iter().flatten().all(|it| !it.has_messages) {
+        let mut missing = Vec::from_iter(missing.into_iter().flatten().map(|it| it.text));
+        if missing.len() > MAX_DESCRIBED {
+            let more = missing.split_off(MAX_DESCRIBED).len();
+            missing.push(format!("Further partitions that may lack messages: {more}"));
+        }
+        warnings.extend(missing);
     }
-    let mut missing = Vec::from_iter(missing.into_iter().flatten().map(|it| it.text));
-    if missing.len() > MAX_DESCRIBED {
-        let more = missing.split_off(MAX_DESCRIBED).len();
-        missing.push(format!("Further partitions that may lack messages: {more}"));
-    }
-    Ok(Warned(status, (!missing.is_empty()).then(|| missing.join(". "))))
+    Ok(Warned(status, (!warnings.is_empty()).then(|| warnings.join(". "))))
 }
 
 /// Returns where each partition moves.

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use weir_commit::Proposal;
 use weir_model::{ErrorCode, RestoredTable, TableChange, TableDetails, TableList, TableOptions};
 use weir_plan::listings::Compared;
-use weir_plan::recovery::{Former, Subject, Undone};
+use weir_plan::recovery::{Subject, Undone};
 use weir_plan::tables::{FileSettings, check_size, parse, record, tenant_of};
 use weir_plan::{audit, table_uses};
 use weir_registry::{NewTable, Registry, TableError};
@@ -21,7 +21,7 @@ use weir_state::Needed;
 use weir_table::{Table, TableName};
 
 use super::change::{self, Changed, Intent};
-use super::recovery::{RollbackResponse, take_former, with_recovery};
+use super::recovery::{RollbackResponse, with_recovery};
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::auth::refuse_read_only;
@@ -197,9 +197,7 @@ async fn roll_back(
     _: NoBody,
 ) -> RollbackResponse<RestoredTable> {
     const UNCHANGED: &str = "unchanged";
-    let (table, to) = (name.clone(), params.to.clone());
-    let former =
-        take_former(&access, params.recover, move |it| Former::of_table(it, &table, to.as_deref())).await?;
+    access.admin.refresh().await?;
     let before = access.admin.extensions.table(name.as_str()).unwrap_or_default();
     let changed = edit_table(
         &access,
@@ -222,7 +220,6 @@ async fn roll_back(
         since: successor.map_or(0, |version| version.since),
         state: access.admin.bindings.draft(None),
         is_removal: false,
-        former,
     };
     let is_unchanged = changed.value.outcome == UNCHANGED;
     let restored = changed.map(|TableChange { outcome, table, .. }| {
@@ -231,7 +228,7 @@ async fn roll_back(
         restored.table = table;
         restored
     });
-    let response = with_recovery(&access, restored, undone, is_unchanged).await?;
+    let response = with_recovery(&access, restored, undone, is_unchanged, params.recover).await?;
     Ok(if params.allow_unconfirmed { response.allow_unconfirmed() } else { response })
 }
 

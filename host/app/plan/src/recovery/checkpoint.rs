@@ -1,9 +1,10 @@
 //! Checkpoints: the backlogs before a change. Functions that are not async block.
 //!
 //! A checkpoint is read from the cluster before the commit and stored after it, so it is never later than its change.
-//! If either step fails, the change is still made, and its rollback does not know where to start.
+//! If either step fails, the change is still made, and warns that its rollback will not know where to start.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -14,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 use weir_commit::Proposal;
+use weir_filter::recovery::Since;
 use weir_model::timestamp;
-use weir_types::{MessagePosition, SeekTo, TopicName};
+use weir_types::{MessagePosition, Position, SeekTo, TopicName};
 
 use super::previous_config;
 use super::subject::{Dependents, Keys, Subject};
@@ -39,12 +41,23 @@ const CHANGES: &str = "changes";
 /// The key of all rewinds.
 const REWINDS: &str = "rewinds";
 
+/// Time for which the record of a rewind that has not finished counts as later than every change.
+const MAX_REWIND_DURATION: Duration = Duration::from_hours(1);
+
 /// The serde names are the stored format.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct Checkpoint {
     /// When the survey began, in milliseconds since the Unix epoch.
     pub(super) time: Option<u64>,
+    /// The generation of the shared state that the change has written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    generation: Option<u64>,
+    /// In the record of a rewind, whether that is a recovery.
+    is_recovery: bool,
+    /// Whether some backlogs could not be read.
+    #[serde(skip)]
+    has_gaps: bool,
     /// The version that the change has replaced, by the key of each subject.
     pub(super) replaced: BTreeMap<String, String>,
     /// The earlier versions of the classes, configurations and tables that the change concerns. A class counts with both
@@ -59,6 +72,9 @@ pub(crate) struct Checkpoint {
     #[serde(skip)]
     configs: previous_config::Updates,
     pub(super) partitions: BTreeMap<TopicName, Backlogs>,
+    /// The number of partitions that each partitioned topic had.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    partition_counts: BTreeMap<TopicName, u32>,
     /// By `topic@group`.
     pub(super) groups: BTreeMap<String, GroupBacklog>,
 }
@@ -70,28 +86,94 @@ pub(super) struct GroupBacklog {
     pub(super) uses: Keys,
 }
 
-/// Records where a subscription is about to move, because a filter that is still wrong rejects messages from there on.
-pub async fn record_rewind(
-    instance: &Instance,
-    subscription: &str,
-    moves: &BTreeMap<TopicName, SeekTo>,
-) -> PlanResult<()> {
-    let mut checkpoint = Checkpoint { own_broker: instance.own_broker.clone(), ..Checkpoint::default() };
-    for (partition, to) in moves {
-        let start = match *to {
-            SeekTo::Position(position) | SeekTo::Message(MessagePosition { position, .. }) => Some(position),
-            SeekTo::Earliest | SeekTo::PublishTime(_) => None,
-            SeekTo::Latest => return Ok(()),
-        };
-        checkpoint
-            .partitions
-            .entry(partition.clone())
-            .or_default()
-            .rewound
-            .insert(subscription.to_owned(), start);
+/// The record of where cursors are about to move, because a filter that is still wrong rejects messages from there on.
+///
+/// A change during the move can see a cursor from before it. So the record is dated in the future until the move has finished.
+#[must_use]
+pub struct RewindRecord {
+    checkpoint: Checkpoint,
+    /// When the rewind began, in milliseconds since the Unix epoch.
+    id: u64,
+}
+
+impl RewindRecord {
+    /// Stores the record of a rewind that skips nothing.
+    pub async fn of_full_rewind(
+        instance: &Instance,
+        subscription: &str,
+        moves: &BTreeMap<TopicName, SeekTo>,
+    ) -> PlanResult<Self> {
+        let starts = moves.iter().filter_map(|(partition, to)| match *to {
+            SeekTo::Position(position) | SeekTo::Message(MessagePosition { position, .. }) => {
+                Some((partition, subscription, Some(position)))
+            }
+            SeekTo::Earliest | SeekTo::PublishTime(_) => Some((partition, subscription, None)),
+            SeekTo::Latest => None,
+        });
+        Self::new(instance, timestamp(SystemTime::now()), starts, false).store(instance).await
     }
-    let owned = instance.clone();
-    instance.blocking(move |_| checkpoint.store_under(&owned, REWINDS, timestamp(SystemTime::now()))).await
+
+    /// Stores the record of the recoveries of one request. Another driver of theirs stores the same record.
+    pub(super) async fn of_recoveries(
+        instance: &Instance,
+        id: u64,
+        starts: Vec<(&TopicName, &str, Position)>,
+    ) -> PlanResult<Self> {
+        let starts = starts.into_iter().map(|(partition, name, start)| (partition, name, Some(start)));
+        Self::new(instance, id, starts, true).store(instance).await
+    }
+
+    fn new<'a>(
+        instance: &Instance,
+        id: u64,
+        starts: impl Iterator<Item = (&'a TopicName, &'a str, Option<Position>)>,
+        is_recovery: bool,
+    ) -> Self {
+        let mut checkpoint =
+            Checkpoint { own_broker: instance.own_broker.clone(), is_recovery, ..Checkpoint::default() };
+        for (partition, name, start) in starts {
+            checkpoint
+                .partitions
+                .entry(partition.clone())
+                .or_default()
+                .rewound
+                .insert(name.to_owned(), start);
+        }
+        Self { checkpoint, id }
+    }
+
+    fn provisional_time(&self) -> u64 {
+        self.id + MAX_REWIND_DURATION.as_secs() * 1000
+    }
+
+    async fn store(self, instance: &Instance) -> PlanResult<Self> {
+        let owned = instance.clone();
+        let store = move |_: &_| {
+            if !self.checkpoint.partitions.is_empty()
+                && let Err(error) =
+                    self.checkpoint.store_under(&owned, REWINDS, self.provisional_time(), self.id)
+            {
+                warn!(%error, "cannot store where a rewind begins, so a rollback will not know");
+            }
+            self
+        };
+        instance.blocking(store).await
+    }
+
+    /// Gives the record its true time, once the cursors have moved.
+    pub async fn finish(self, instance: &Instance) {
+        if self.checkpoint.partitions.is_empty() {
+            return;
+        }
+        let owned = instance.clone();
+        let redate = move |_: &_| {
+            self.checkpoint.store_under(&owned, REWINDS, timestamp(SystemTime::now()), self.id)?;
+            owned.audit.delete_checkpoint(REWINDS, self.provisional_time(), self.id)
+        };
+        if let Ok(Err(error)) = instance.blocking(redate).await {
+            warn!(%error, "cannot store that a rewind has finished, so rollbacks may start too early for an hour");
+        }
+    }
 }
 
 impl Checkpoint {
@@ -108,6 +190,7 @@ impl Checkpoint {
             return;
         }
         self.time = Some(timestamp(SystemTime::now()));
+        instance.bindings.acknowledgements().begin_period(None);
         self.own_broker.clone_from(&instance.own_broker);
         self.had_earlier_peers = Some(false);
         let dependents = Dependents::new(
@@ -116,12 +199,14 @@ impl Checkpoint {
             replaced.into_keys().collect(),
         );
         let surveyor = Surveyor { instance, dependents: &dependents };
-        let (survey, groups) = Handle::current().block_on(async {
+        let (survey, (groups, is_out_of_time)) = Handle::current().block_on(async {
             tokio::join!(surveyor.run(Vec::new(), CHECKPOINT_TIMEOUT), group_backlogs(instance, &dependents))
         });
         if let Some(reason) = survey.gaps.first() {
             info!(reason, "a rollback of this change will not know where every backlog began");
         }
+        self.has_gaps = !survey.gaps.is_empty() || is_out_of_time;
+        self.partition_counts = survey.partition_counts;
         self.partitions =
             survey.partitions.into_iter().map(|(partition, (backlogs, _))| (partition, backlogs)).collect();
         let mut spans = 0;
@@ -134,17 +219,59 @@ impl Checkpoint {
         self.groups = groups;
     }
 
-    /// Stores it after the commit.
-    pub(crate) fn store(&self, instance: &Instance, intent: Intent) {
+    /// Stores it after the commit. Returns a warning if a rollback of the change may not know where to start.
+    pub(crate) fn store(
+        mut self,
+        instance: &Instance,
+        intent: Intent,
+        generation: Option<u64>,
+    ) -> Option<String> {
         if intent != Intent::Rollback {
             previous_config::store(instance, &self.configs);
         }
-        let (Some(time), Some(first)) = (self.time, self.replaced.keys().next()) else { return };
-        if self.partitions.is_empty() && self.groups.is_empty() {
-            return;
-        }
+        self.generation = generation;
+        let (time, first) = (self.time?, self.replaced.keys().next()?);
         let key = if self.replaced.len() == 1 && !self.changes_bindings { first } else { CHANGES };
-        self.store_under(instance, key, time);
+        let is_empty = self.partitions.is_empty() && self.groups.is_empty();
+        let cause = if !is_empty
+            && let Err(error) = self.store_under(instance, key, time, RandomState::new().hash_one(time))
+        {
+            warn!(%error, "cannot store where the backlogs began, so a rollback will not know");
+            "store where the backlogs begin"
+        } else if self.has_gaps {
+            "read all affected backlogs from the cluster"
+        } else {
+            return None;
+        };
+        (intent == Intent::Commit).then(|| {
+            format!(
+                "weir could not {cause}, so a rollback of this change will not know where to rewind to; note the time for \
+                 `weir subscription rewind --missed-since`"
+            )
+        })
+    }
+
+    /// Returns the acknowledgements that were made after the change, if it has a checkpoint.
+    pub(super) fn acknowledged_since(&self) -> Option<Since> {
+        self.generation.map(Since::Generation).or(self.time.map(Since::Change))
+    }
+
+    /// Returns whether a partition has been added to its topic since.
+    pub(super) fn is_added(&self, partition: &TopicName) -> bool {
+        let count = self.partition_counts.get(&partition.base());
+        partition.partition().zip(count).is_some_and(|(index, count)| index >= *count)
+    }
+
+    /// Returns the earliest position that a subscription is known to have had.
+    pub(super) fn earliest_start(&self, partition: &TopicName, name: &str) -> Option<Position> {
+        let backlogs = self.partitions.get(partition)?;
+        backlogs
+            .starts
+            .get(name)
+            .into_iter()
+            .chain(backlogs.rewound.get(name).into_iter().flatten())
+            .min()
+            .copied()
     }
 
     /// Returns whether a release that observed no consumers was running at the time of the change.
@@ -152,11 +279,8 @@ impl Checkpoint {
         self.time.is_some() && self.had_earlier_peers != Some(false)
     }
 
-    fn store_under(&self, instance: &Instance, key: &str, time: u64) {
-        let json = serde_json::to_vec(self).expect("a checkpoint has only string keys");
-        if let Err(error) = instance.audit.store_checkpoint(key, time, &json) {
-            warn!(%error, "cannot store where the backlogs began, so a rollback will not know");
-        }
+    fn store_under(&self, instance: &Instance, key: &str, time: u64, id: u64) -> io::Result<()> {
+        instance.audit.store_checkpoint(key, time, id, &serde_json::to_vec(self)?)
     }
 
     /// Returns the last checkpoint of a period whose change has replaced this version, or else an empty one.
@@ -176,26 +300,43 @@ impl Checkpoint {
             instance.audit.find_checkpoint(CHANGES, &later, select)?.or(alone).unwrap_or_default();
         if found.own_broker != instance.own_broker {
             found.partitions.clear();
+            found.partition_counts.clear();
         }
         Ok(found)
     }
 
-    /// Returns the checkpoints of a period whose changes may have replaced any of these subjects, in no particular order.
-    pub(super) fn all(
-        instance: &Instance,
-        keys: &Keys,
-        period: &RangeInclusive<u64>,
-    ) -> io::Result<Vec<Self>> {
-        let mut all = Vec::new();
-        for key in
-            keys.iter().filter(|key| Subject::parse(key).is_some()).map(String::as_str).chain([CHANGES])
-        {
-            instance.audit.find_checkpoint::<()>(key, period, |json| {
-                all.extend(serde_json::from_slice(json));
+    /// Combines the rewinds and the changes of some subjects since a time. Each backlog has its earliest start.
+    pub(super) fn since(instance: &Instance, keys: &Keys, time: u64) -> io::Result<Self> {
+        let mut all = Self::default();
+        let own_keys = keys.iter().filter(|key| Subject::parse(key).is_some()).map(String::as_str);
+        for key in own_keys.chain([CHANGES, REWINDS]) {
+            let found = instance.audit.find_checkpoint::<()>(key, &(time..=u64::MAX), |json| {
+                let mut later = Self::of_this_broker(instance, json)?;
+                for (partition, backlogs) in &mut later.partitions {
+                    let starts = &mut all.partitions.entry(partition.clone()).or_default().starts;
+                    for (name, start) in std::mem::take(&mut backlogs.starts) {
+                        starts.entry(name).and_modify(|known| *known = start.min(*known)).or_insert(start);
+                    }
+                }
+                all.add_later(later);
                 None
-            })?;
+            });
+            // The changes only add older backlogs, and those of a table can be too many to keep.
+            if key == REWINDS {
+                found?;
+            }
         }
         Ok(all)
+    }
+
+    fn of_this_broker(instance: &Instance, json: &[u8]) -> Option<Self> {
+        serde_json::from_slice::<Self>(json).ok().filter(|it| it.own_broker == instance.own_broker)
+    }
+
+    fn add_later(&mut self, later: Self) {
+        for (partition, backlogs) in later.partitions {
+            self.partitions.entry(partition).or_default().add_later(backlogs, later.is_recovery);
+        }
     }
 
     /// Adds what later changes and rewinds have done. `since` stands in for the time of an empty checkpoint.
@@ -203,12 +344,7 @@ impl Checkpoint {
         let period = self.time.unwrap_or(since)..=u64::MAX;
         for key in [CHANGES, REWINDS] {
             instance.audit.find_checkpoint::<()>(key, &period, |json| {
-                let later: Self = serde_json::from_slice(json).ok()?;
-                if later.own_broker == instance.own_broker {
-                    for (partition, backlogs) in later.partitions {
-                        self.partitions.entry(partition).or_default().add_later(backlogs);
-                    }
-                }
+                self.add_later(Self::of_this_broker(instance, json)?);
                 None
             })?;
         }
@@ -216,7 +352,11 @@ impl Checkpoint {
     }
 }
 
-async fn group_backlogs(instance: &Instance, dependents: &Dependents) -> BTreeMap<String, GroupBacklog> {
+/// Also returns whether the time was too short for all.
+async fn group_backlogs(
+    instance: &Instance,
+    dependents: &Dependents,
+) -> (BTreeMap<String, GroupBacklog>, bool) {
     let now = timestamp(SystemTime::now() - BROKER_CLOCK_MARGIN);
     let requests = dependents.groups.iter().map(|(name, uses)| async move {
         let (topic, group) = name.split_once('@')?;
@@ -231,5 +371,7 @@ async fn group_backlogs(instance: &Instance, dependents: &Dependents) -> BTreeMa
     let answers = stream::iter(requests)
         .buffer_unordered(CONCURRENT_REQUESTS)
         .take_until(tokio::time::sleep(CHECKPOINT_TIMEOUT));
-    answers.flat_map(stream::iter).collect().await
+    let answers: Vec<_> = answers.collect().await;
+    let is_out_of_time = answers.len() < dependents.groups.len();
+    (answers.into_iter().flatten().collect(), is_out_of_time)
 }

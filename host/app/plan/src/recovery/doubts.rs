@@ -11,7 +11,7 @@
 //! | Its start is known, it has not been created again, and the messages from there on are stored | `position` and `missing` of its rewind |
 //! | It has not been moved before that start | A warning |
 //! | It has the filters from before the mistake, or fewer | A warning, and further rollbacks |
-//! | Its consumers hold no message from before the rollback | `busy` |
+//! | Its consumers hold no message when its cursor moves | `busy` |
 //! | Its consumers do not acknowledge cumulatively | `cumulative`, or the failure of a [`RewindCheck`] |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ use weir_types::{Domain, Position, TopicName};
 
 use super::checkpoint::Checkpoint;
 use super::observed::{self, Observed};
-use super::rewinds::Undone;
+use super::rollback::Undone;
 use super::subject::{Dependents, Subject};
 use super::survey::{Backlogs, Survey};
 use crate::context::Instance;
@@ -44,6 +44,8 @@ pub(super) struct Review<'a> {
     /// The time of the mistake.
     since: u64,
     observed: Observed,
+    /// Whether `observed` is incomplete.
+    is_unreadable: bool,
     warnings: BTreeSet<String>,
 }
 
@@ -65,9 +67,11 @@ impl<'a> Review<'a> {
             dependents,
             since: then.time.unwrap_or(undone.since),
             observed: dependents.observed.clone(),
+            is_unreadable: false,
             warnings: BTreeSet::new(),
         };
         if let Err(error) = review.read_observations() {
+            review.is_unreadable = true;
             review.warnings.insert(format!(
                 "cannot read what consumers have done: {error}; run the rewinds again once the store works"
             ));
@@ -123,6 +127,15 @@ impl<'a> Review<'a> {
     /// Returns whether a subscription has been deleted since the mistake, so that its cursor then says nothing about it.
     pub(super) fn was_deleted(&self, partition: &TopicName, name: &str) -> bool {
         deletions(partition, name).iter().any(|deletion| self.observed.has(deletion, self.since))
+    }
+
+    /// Returns whether a subscription may have been moved or deleted since the mistake. It has then wanted messages again
+    /// that its consumers had acknowledged.
+    pub(super) fn may_have_moved(&self, partition: &TopicName, name: &str) -> bool {
+        self.is_unreadable
+            || self.was_deleted(partition, name)
+            || self.observed.has(&Observation::new(Behaviour::Sought, partition, name), self.since)
+            || self.then.partitions.get(partition).is_some_and(|then| then.fully_rewound.contains(name))
     }
 
     fn has_named_class(&self, partition: &TopicName, name: &str) -> bool {
@@ -304,7 +317,7 @@ impl<'a> Review<'a> {
 }
 
 /// Returns the observations that record the deletion of a subscription.
-fn deletions(partition: &TopicName, name: &str) -> [Observation; 2] {
+pub(super) fn deletions(partition: &TopicName, name: &str) -> [Observation; 2] {
     [
         Observation::new(Behaviour::Deleted, partition, name),
         Observation::deleted_in(&partition.namespace(), name),
@@ -321,6 +334,7 @@ pub struct RewindCheck {
     /// The partitions whose consumer has shown neither way of acknowledging, with their cursors.
     undecided: Vec<(TopicName, Position)>,
     is_cumulative: bool,
+    has_consumers: bool,
 }
 
 impl RewindCheck {
@@ -333,26 +347,45 @@ impl RewindCheck {
         partitions: &[TopicName],
         subscription: &str,
     ) -> PlanResult<Self> {
-        let mut check =
-            Self { subscription: subscription.to_owned(), undecided: Vec::new(), is_cumulative: false };
+        let mut check = Self {
+            subscription: subscription.to_owned(),
+            undecided: Vec::new(),
+            is_cumulative: false,
+            has_consumers: false,
+        };
         let Some(topic) = partitions.first() else { return Ok(check) };
-        if !check.has(instance, topic, Behaviour::AckedIndividually).await? {
-            for partition in partitions {
-                let stats = &instance.cluster.stats(partition).await?["subscriptions"][subscription];
-                if !stats["consumers"][0].is_null()
-                    && stats["type"] != "Shared"
-                    && stats["type"] != "Key_Shared"
-                {
-                    let positions =
-                        instance.cluster.positions(partition, from_ref(&check.subscription)).await?;
-                    let cursor = positions.backlogs.get(subscription).copied().unwrap_or(Position::MIN);
-                    check.undecided.push((partition.clone(), cursor));
-                }
+        let is_individual = check.has(instance, topic, Behaviour::AckedIndividually).await?;
+        let mut exists = false;
+        for partition in partitions {
+            let stats = match instance.cluster.stats(partition).await {
+                // Pulsar may create a partition only when it is first used.
+                Err(ToolError::TopicNotFound(_)) if partition.partition().is_some() => continue,
+                stats => stats?["subscriptions"][subscription].take(),
+            };
+            exists |= !stats.is_null();
+            if stats["consumers"][0].is_null() {
+                continue;
             }
+            check.has_consumers = true;
+            if is_individual {
+                break;
+            }
+            if stats["type"] != "Shared" && stats["type"] != "Key_Shared" {
+                let positions = instance.cluster.positions(partition, from_ref(&check.subscription)).await?;
+                let cursor = positions.backlogs.get(subscription).copied().unwrap_or(Position::MIN);
+                check.undecided.push((partition.clone(), cursor));
+            }
+        }
+        if !exists {
+            return Err(ToolError::SubscriptionNotFound(check.subscription).into());
         }
         // This comes last, because an acknowledgement is observed before it moves the cursor.
         check.is_cumulative = check.has(instance, topic, Behaviour::AckedCumulatively).await?;
         Ok(check)
+    }
+
+    pub(super) fn has_consumers(&self) -> bool {
+        self.has_consumers
     }
 
     /// Returns what is left to do after the rewind, if it is not known to last.

@@ -63,14 +63,6 @@ impl Subject {
         }
     }
 
-    /// Returns the version that a state has, if any.
-    pub(super) fn version_of(&self, state: &Bindings) -> Option<String> {
-        match self {
-            Self::Binding(id) => Some(revision(state.find(id).as_ref())),
-            _ => self.version_in(state.extensions()),
-        }
-    }
-
     /// Returns the command that restores a version of a class, configuration or table, and rewinds.
     pub(super) fn rollback_command(&self, version: &str) -> Option<ShellCommand> {
         let command = match self {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_filter::consumer_filter::{ConsumerFilter, ConsumerFilters};
@@ -36,13 +37,14 @@ pub(super) struct Backlogs {
     pub(super) starts: BTreeMap<String, Position>,
     /// Set if the partition stores no entry. The backlog of any later subscription then begins here, or after it.
     pub(super) empty_at: Option<Position>,
-    /// The position after the last entry. A checkpoint of 2.0.0 lacks it.
-    pub(super) end: Option<Position>,
     /// What the dependent subscriptions have acknowledged after that start.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) acknowledged: BTreeMap<String, Spans>,
     /// Where subscriptions have been rewound to, if that is known.
     pub(super) rewound: BTreeMap<String, Option<Position>>,
+    /// Those of them that have been rewound without a recovery, so that they wanted acknowledged messages again.
+    #[serde(skip)]
+    pub(super) fully_rewound: BTreeSet<String>,
     /// The subscriptions that have consumers.
     #[serde(skip)]
     pub(super) connected: BTreeSet<String>,
@@ -65,7 +67,10 @@ impl Backlogs {
         self.rewound.get(name).map_or(start, |rewound| start.min(*rewound))
     }
 
-    pub(super) fn add_later(&mut self, later: Self) {
+    pub(super) fn add_later(&mut self, later: Self, is_recovery: bool) {
+        if !is_recovery {
+            self.fully_rewound.extend(later.rewound.keys().cloned());
+        }
         self.affects_required |= later.affects_required;
         for (name, keys) in later.uses {
             self.uses.entry(name).or_default().extend(keys);
@@ -81,6 +86,8 @@ impl Backlogs {
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) partitions: BTreeMap<TopicName, (Backlogs, Positions)>,
+    /// The number of partitions of each partitioned topic.
+    pub(super) partition_counts: BTreeMap<TopicName, u32>,
     /// Why subscriptions may be missing.
     pub(super) gaps: Vec<String>,
     /// The base topics that have been tried.
@@ -92,12 +99,10 @@ pub(super) struct Surveyor<'a> {
     pub(super) dependents: &'a Dependents,
 }
 
-impl Survey {
-    fn add_failure(&mut self, subject: &str, error: &PlanError) {
-        // A binding can precede its topic, and Pulsar may create a partition only when it is first used.
-        if error.kind != ErrorKind::NotFound && self.gaps.len() < MAX_GAPS {
-            self.gaps.push(format!("the subscriptions of {subject} could not be read: {}", error.reason));
-        }
+fn add_failure(gaps: &mut Vec<String>, subject: &str, error: &PlanError) {
+    // A binding can precede its topic, and Pulsar may create a partition only when it is first used.
+    if error.kind != ErrorKind::NotFound && gaps.len() < MAX_GAPS {
+        gaps.push(format!("the subscriptions of {subject} could not be read: {}", error.reason));
     }
 }
 
@@ -129,7 +134,7 @@ impl Surveyor<'_> {
             let Target::Pattern(text) = target else { continue };
             match matching_topics(self.instance, target, MAX_SURVEYED_PARTITIONS).await {
                 Ok(topics) => self.add_topics(survey, &topics).await,
-                Err(error) => survey.add_failure(&format!("the pattern {text}"), &error),
+                Err(error) => add_failure(&mut survey.gaps, &format!("the pattern {text}"), &error),
             }
         }
         self.add_topics(survey, &Vec::from_iter(self.dependents.consumer_topics.iter().cloned())).await;
@@ -141,8 +146,13 @@ impl Surveyor<'_> {
             topic.domain() == Domain::Persistent && !topic.is_system() && !survey.visited.contains(topic)
         });
         survey.visited.extend(new.iter().cloned());
-        let split = async |topic: TopicName| match self.instance.cluster.partitions(&topic).await {
-            Ok(partitions) => Vec::from_iter(partitions.into_iter().map(|partition| (partition, Ok(())))),
+        let counts = Mutex::new(&mut survey.partition_counts);
+        let split = async |topic: TopicName| match self.instance.cluster.partition_count(&topic).await {
+            Ok(Some(count)) => {
+                counts.lock().insert(topic.clone(), count);
+                Vec::from_iter((0..count).map(|index| (topic.with_partition(index), Ok(()))))
+            }
+            Ok(None) => vec![(topic, Ok(()))],
             Err(error) => vec![(topic, Err(PlanError::from(error)))],
         };
         let examine = async |(partition, listed): (TopicName, PlanResult<()>)| {
@@ -159,7 +169,7 @@ impl Surveyor<'_> {
         {
             match result {
                 Ok(found) => survey.partitions.extend([(partition, found)]),
-                Err(error) => survey.add_failure(partition.as_str(), &error),
+                Err(error) => add_failure(&mut survey.gaps, partition.as_str(), &error),
             }
         }
     }
@@ -208,8 +218,8 @@ impl Surveyor<'_> {
                 .first_from(Position::MIN)
                 .is_none()
                 .then(|| positions.next_from(Position::MIN)),
-            end: Some(positions.next_from(Position::MAX)),
             rewound: BTreeMap::new(),
+            fully_rewound: BTreeSet::new(),
             connected,
             uses,
             filters,

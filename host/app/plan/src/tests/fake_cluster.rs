@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use serde_json::{Value, json};
-use weir_filter::RoleRecord;
+use weir_filter::{RoleRecord, Spans};
 use weir_inspect::{EntrySource, NoRetention, Positions, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{ListResponse, Listing};
 use weir_pipeline::{SchemaSource, SubscriptionContext};
@@ -18,11 +18,11 @@ use weir_rocketmq::sample::Sample;
 use weir_schema::Schema;
 use weir_schema::decode::FormatSpec;
 use weir_types::access::Permission;
-use weir_types::{Mode, NamespaceName, Position, StoredEntry, TopicName};
+use weir_types::{Mode, NamespaceName, Position, SeekTo, StoredEntry, TopicName};
 use weir_wire::pulsar::command::KeyValue;
 use weir_wire::pulsar::{MessageMetadata, entry};
 
-use crate::{Cluster, Groups, PlanResult};
+use crate::{Cluster, Groups, PlanResult, Quarantined};
 
 /// The store time of the oldest message that any RocketMQ group has not consumed.
 pub(super) const GROUP_BACKLOG_TIME: u64 = 5000;
@@ -47,6 +47,10 @@ pub(super) struct Partition {
 pub(super) struct Subscription {
     /// The number of acknowledged entries.
     pub(super) cursor: u64,
+    /// The later entries that are acknowledged.
+    pub(super) acknowledged: BTreeSet<u64>,
+    pub(super) quarantined: Vec<u64>,
+    pub(super) seeks: usize,
     pub(super) is_shared: bool,
     pub(super) is_reader: bool,
     /// The property `weir.filter`.
@@ -107,12 +111,25 @@ impl Partition {
         self.entries.push(entry::write(&metadata, payload.to_string().as_bytes()));
     }
 
+    /// Appends one of the two chunks of a message.
+    pub(super) fn publish_chunk(&mut self, uuid: &str, number: i32) {
+        let metadata = MessageMetadata {
+            publish_time: 1000 + self.end().entry,
+            uuid: Some(uuid.to_owned()),
+            chunk_id: Some(number),
+            num_chunks_from_msg: Some(2),
+            total_chunk_msg_size: Some(2),
+            ..MessageMetadata::default()
+        };
+        self.entries.push(entry::write(&metadata, b"1"));
+    }
+
     /// Returns a subscription. A new one starts at the first entry.
     pub(super) fn subscription(&mut self, name: &str) -> &mut Subscription {
         self.subscriptions.entry(name.to_owned()).or_default()
     }
 
-    fn at(&self, entry: u64) -> Position {
+    pub(super) fn at(&self, entry: u64) -> Position {
         Position { ledger: self.ledger, entry }
     }
 
@@ -133,6 +150,13 @@ impl EntrySource for Partition {
 }
 
 impl Subscription {
+    pub(super) fn acknowledge(&mut self, entry: u64) {
+        self.acknowledged.insert(entry);
+        while self.acknowledged.remove(&self.cursor) {
+            self.cursor += 1;
+        }
+    }
+
     fn stats(&self) -> Value {
         json!({
             "type": if self.is_shared { "Shared" } else { "Exclusive" },
@@ -198,12 +222,49 @@ impl Cluster for FakeCluster {
             let backlogs =
                 wanted.map(|(name, subscription)| (name.clone(), partition.at(subscription.cursor)));
             let backlogs = BTreeMap::from_iter(backlogs);
-            let acknowledged = backlogs
-                .iter()
-                .map(|(name, start)| (name.clone(), weir_filter::Spans::of_entries(Position::MIN, *start)));
+            let acknowledged = backlogs.iter().map(|(name, start)| {
+                let later =
+                    partition.subscriptions[name].acknowledged.iter().map(|it| (partition.at(*it), None));
+                (name.clone(), Spans::of_entries(Position::MIN, *start).union(&Spans::of_messages(later)))
+            });
             let acknowledged = acknowledged.collect();
-            Positions { ends: vec![partition.end()], floor: Position::MIN, backlogs, acknowledged }
+            let ends = vec![partition.end()];
+            Positions { ends, floor: Position::MIN, backlogs, acknowledged, compacted_before: None }
         })
+    }
+
+    fn seek<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        name: &'a str,
+        to: SeekTo,
+    ) -> BoxFuture<'a, Result<(), ToolError>> {
+        let SeekTo::Position(Position { entry, .. }) = to else {
+            panic!("a recovery seeks only to a position")
+        };
+        let mut partition = self.topic(topic.as_str());
+        let subscription = partition.subscription(name);
+        subscription.cursor = entry;
+        subscription.acknowledged.clear();
+        subscription.seeks += 1;
+        Box::pin(ready(Ok(())))
+    }
+
+    fn quarantined<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Quarantined>, ToolError>> {
+        let mut all = Vec::new();
+        for (partition, stored) in self.partitions.lock().iter().filter(|(it, _)| it.base() == *topic) {
+            let entries = stored.subscriptions.get(name).into_iter().flat_map(|it| &it.quarantined);
+            all.extend(entries.map(|it| Quarantined {
+                partition: partition.clone(),
+                origin: (stored.at(*it), Some(0)),
+                letter: None,
+            }));
+        }
+        Box::pin(ready(Ok(all)))
     }
 
     fn missing_retention<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<NoRetention>> {
@@ -216,7 +277,6 @@ impl Cluster for FakeCluster {
         subscription: Option<&'a str>,
         start: Start,
     ) -> BoxFuture<'a, Result<Replay, ToolError>> {
-        let Start::At(first) = start else { panic!("planning reads only by position") };
         let context = SubscriptionContext {
             topic: topic.clone(),
             subscription: subscription.map(Arc::from),
@@ -225,6 +285,10 @@ impl Cluster for FakeCluster {
         };
         self.read(topic, |partition| {
             let last = partition.end().entry.checked_sub(1).map(|entry| partition.at(entry));
+            let first = match start {
+                Start::At(first) => first,
+                Start::Since(time) => partition.at(time.saturating_sub(1000)),
+            };
             let decoder = Arc::new(PulsarEntryDecoder::new(1 << 20));
             Replay::new(Box::new(partition.clone()), decoder, context, last).starting_at(first)
         })

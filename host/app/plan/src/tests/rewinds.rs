@@ -11,7 +11,7 @@ use weir_types::{ClassName, Position, SeekTo};
 
 use super::fake_cluster::{GROUP_BACKLOG_TIME, name};
 use super::{Site, TOPIC, assert_mentions, binding, bound, cel, mask, with};
-use crate::recovery::{self, PreviousConfig, RewindCheck, Subject, Undone};
+use crate::recovery::{self, PreviousConfig, RewindCheck, RewindRecord, Subject, Undone};
 
 type Event = fn(&mut Site);
 
@@ -23,7 +23,7 @@ impl Site {
         partition.subscription("s").cursor += messages;
     }
 
-    fn observe(&self, behaviour: Behaviour, topic: &str, subscription: &str) {
+    pub(super) fn observe(&self, behaviour: Behaviour, topic: &str, subscription: &str) {
         self.instance().bindings.observations().add(behaviour, &name(topic), subscription);
     }
 
@@ -40,18 +40,28 @@ impl Site {
         self.instance().bindings.observations().forget(&name(TOPIC), "s");
     }
 
-    fn record_rewind(&self, to: SeekTo) {
+    pub(super) fn record_rewind(&self, to: SeekTo) {
         let moves = [(name(TOPIC), to)].into();
-        self.runtime.block_on(recovery::record_rewind(self.instance(), "s", &moves)).unwrap();
+        let record =
+            self.runtime.block_on(RewindRecord::of_full_rewind(self.instance(), "s", &moves)).unwrap();
+        self.runtime.block_on(record.finish(self.instance()));
     }
 
-    fn recover(&self, undone: &Undone) -> Recovery {
-        let _runtime = self.runtime.enter();
-        recovery::plan(self.instance(), undone).0
+    fn recover(&self, undone: Undone, recovers: bool) -> Recovery {
+        self.runtime.block_on(recovery::after_rollback(&self.requester, undone, None, recovers)).unwrap()
+    }
+
+    fn undo_mistake(&mut self, right: &Value, meanwhile: impl FnOnce(&mut Self)) -> Recovery {
+        self.roll_back_mistake(right, false, meanwhile)
     }
 
     /// Replaces the active binding `right` with one that rejects everything, and rolls that back after `meanwhile`.
-    fn undo_mistake(&mut self, right: &Value, meanwhile: impl FnOnce(&mut Self)) -> Recovery {
+    pub(super) fn roll_back_mistake(
+        &mut self,
+        right: &Value,
+        recovers: bool,
+        meanwhile: impl FnOnce(&mut Self),
+    ) -> Recovery {
         self.bind(&with(right.clone(), "filters", vec![cel("false")]));
         let since = timestamp(SystemTime::now());
         meanwhile(self);
@@ -59,7 +69,7 @@ impl Site {
         self.bind(right);
         let right = binding(right);
         let (subject, restored) = (Subject::Binding(right.id()), revision(Some(&right)));
-        self.recover(&Undone { subject, restored, since, state, is_removal: false, former: None })
+        self.recover(Undone { subject, restored, since, state, is_removal: false }, recovers)
     }
 
     fn configure(&self, expression: &str) {
@@ -317,14 +327,16 @@ fn rollback_of_a_configuration_rewinds_only_the_subscriptions_that_use_it() {
     site.pass(TOPIC, 2);
     site.configure("true");
     let previous = site.previous_config().unwrap();
-    let recovery = site.recover(&Undone {
-        subject: Subject::Config(cel_class()),
-        restored: previous.version(),
-        since: previous.until,
-        state: site.instance().bindings.draft(None),
-        is_removal: false,
-        former: None,
-    });
+    let recovery = site.recover(
+        Undone {
+            subject: Subject::Config(cel_class()),
+            restored: previous.version(),
+            since: previous.until,
+            state: site.instance().bindings.draft(None),
+            is_removal: false,
+        },
+        false,
+    );
     assert_eq!(rewinds(&recovery), ["s 5:1:-1"]);
     assert_mentions(&doubts(&recovery), None);
 }

@@ -68,6 +68,7 @@ pub(super) fn api(
         committer: Arc::clone(&server.committer),
         bindings: Arc::clone(&server.bindings),
         shared_state: server.shared_state.clone(),
+        recoveries: Arc::default(),
         options: options(config),
         authenticator: Arc::clone(&server.security.authenticator),
         audit: server.audit.clone(),

@@ -73,6 +73,10 @@ impl<'a> Running<'a> {
         });
         spawn_until(&admin.stop, "the keeper of stopped filters", keeping);
 
+        let supervising =
+            admin.stop.clone().run_until_cancelled_owned(weir_plan::recovery::supervise(api.instance()));
+        spawn_until(&admin.stop, "the supervisor of recoveries", supervising);
+
         admin.open(Arc::clone(&api));
         Ok(Self { server, api, admin, clients })
     }
@@ -104,6 +108,16 @@ impl<'a> Running<'a> {
         // Slow clients have been disconnected by now, so the cursors are always persisted.
         if let PulsarMode::Embedded(broker) = &self.server.pulsar {
             broker.drain().await;
+        }
+        // The rest of the time is for leaving the shared state, on which later changes depend.
+        let instance = self.api.instance();
+        if tokio::time::timeout(timeout / 4, weir_plan::recovery::save_acknowledgements(&instance))
+            .await
+            .is_err()
+        {
+            warn!(
+                "storing the remembered acknowledgements has timed out, so a recovery may repeat their messages"
+            );
         }
         if let Some(state) = &self.server.shared_state {
             state.leave(timeout.saturating_sub(admin_timeout + started.elapsed())).await;

@@ -429,8 +429,7 @@ impl World {
     }
 
     async fn pause(&mut self, is_paused: bool) {
-        self.control.pause =
-            is_paused.then(|| Pause { by: "ops".to_owned(), since: 0, ends: BTreeMap::new() });
+        self.control.pause = is_paused.then(|| Pause { by: "ops".to_owned(), since: 0 });
         self.store_control();
         if is_paused {
             // What a consumer's queue already has still arrives.

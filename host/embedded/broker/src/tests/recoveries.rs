@@ -129,12 +129,7 @@ async fn redelivery_requests_during_a_pause_do_not_count() {
     for kind in ALL_KINDS {
         let (harness, topic) = filtered(OnFailure::Withhold).await;
         let mut client = Client::new(&topic, *kind, 100).await;
-        control(
-            &harness,
-            &topic,
-            Some(Pause { by: "ops".to_owned(), since: 0, ends: BTreeMap::new() }),
-            None,
-        );
+        control(&harness, &topic, Some(Pause { by: "ops".to_owned(), since: 0 }), None);
         let at = publish(&topic, [single("a")]).await;
         until(&topic, |stats| stats.paused.is_some()).await;
         client.consumer.redeliver(None);

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use weir_types::{Domain, TopicName};
 
 use super::{BindingMap, Bindings};
@@ -17,15 +16,6 @@ use crate::retry_topic::{RetrySource, retry_source};
 /// Removes a topic or partition from a subscription's recovery on all instances, or says why it cannot.
 pub type RecoveryEnder =
     Box<dyn Fn(TopicName, String) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> + Send + Sync>;
-
-/// What the server adds to the stored recoveries.
-#[derive(Default)]
-pub struct Supervision {
-    /// See [`Bindings::end_recovery`].
-    pub ender: OnceLock<RecoveryEnder>,
-    /// For each recovery, the entries that its cursors have passed, and all that they have to pass.
-    pub progress: Mutex<BTreeMap<Subscriber, (u64, u64)>>,
-}
 
 impl Bindings {
     /// Returns all controls.
@@ -99,9 +89,9 @@ impl Bindings {
         recovery.filter(|it| topic.partition().is_none() || it.partitions.contains_key(topic))
     }
 
-    /// Returns what the server adds to the stored recoveries.
-    pub fn supervision(&self) -> &Supervision {
-        &self.supervision
+    /// Sets what [`end_recovery`](Self::end_recovery) calls. A second one is ignored.
+    pub fn set_recovery_ender(&self, ender: RecoveryEnder) {
+        self.recovery_ender.get_or_init(|| ender);
     }
 
     /// Ends a subscription's recovery of a topic or partition, if it has one, and waits for the other instances. This must
@@ -113,7 +103,7 @@ impl Bindings {
         if self.recovery(topic, subscription).is_none() {
             return Ok(());
         }
-        let ended = match self.supervision.ender.get() {
+        let ended = match self.recovery_ender.get() {
             Some(end) => end(topic.clone(), subscription.to_owned()).await,
             None => Err("weir is starting".to_owned()),
         };
@@ -139,7 +129,7 @@ mod tests {
             let chain = bindings.chain_to_deliver(&topic, subscription, &Policy::default(), None);
             chain.is_some_and(|chain| chain.blocked == Some(PauseReason::ByOperator { by: "ops".to_owned() }))
         };
-        let pause = Some(Pause { by: "ops".to_owned(), since: 1, ends: BTreeMap::new() });
+        let pause = Some(Pause { by: "ops".to_owned(), since: 1 });
         let orders = subscriber(&TopicName::new("new-orders").unwrap(), "eu-1");
         bindings.replace_controls([Control { subscriber: orders, pause, recovery: None }]);
         for (topic, subscription, expected) in [

@@ -149,23 +149,6 @@ impl Pinned {
         self.chain.recovery()
     }
 
-    /// Returns a native library that this chain calls, unless `other` calls it with the same configuration and tables.
-    pub fn native_class_not_in(&self, other: Option<&Self>) -> Option<&ClassName> {
-        fn native(chain: &Pinned) -> impl Iterator<Item = &ConfiguredExtension> {
-            chain.resolved.callable().filter(|filter| !filter.is_built_in() && !filter.is_component())
-        }
-        let is_shared = |own: &ConfiguredExtension| {
-            let mut others = other.into_iter().flat_map(native);
-            others.any(|it| it.identity() == own.identity() && it.config() == own.config())
-        };
-        native(self).find(|own| !is_shared(own)).map(ConfiguredExtension::class)
-    }
-
-    /// Returns whether one of its extensions is a component.
-    pub fn has_component(&self) -> bool {
-        self.resolved.callable().any(ConfiguredExtension::is_component)
-    }
-
     /// Returns the failure policy.
     pub fn on_failure(&self) -> OnFailure {
         self.chain.on_failure()

@@ -1,6 +1,5 @@
 //! The WASI clocks, which every component can read. The functions that sleep are not defined, so they trap.
 
-use std::cell::Cell;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -34,19 +33,6 @@ fn round_down(time: Duration, resolution: u32) -> Duration {
     Duration::new(time.as_secs(), time.subsec_nanos() / resolution * resolution)
 }
 
-thread_local! {
-    static VARYING_READINGS: Cell<u64> = const { Cell::new(0) };
-}
-
-pub(super) fn count_varying_reading() {
-    VARYING_READINGS.update(|readings| readings + 1);
-}
-
-/// Returns how often components have read the date or random numbers on this thread.
-pub fn varying_readings() -> u64 {
-    VARYING_READINGS.get()
-}
-
 /// Defines `wasi:clocks/wall-clock`.
 pub(super) fn define_wall(
     instance: &mut LinkerInstance<'_, InstanceState>,
@@ -57,7 +43,6 @@ pub(super) fn define_wall(
         Ok((DateTime { seconds: 0, nanoseconds: resolution },))
     })?;
     instance.func_wrap("now", move |_: Context<'_>, (): ()| {
-        count_varying_reading();
         let now = round_down(UNIX_EPOCH.elapsed().unwrap_or_default(), resolution);
         Ok((DateTime { seconds: now.as_secs(), nanoseconds: now.subsec_nanos() },))
     })

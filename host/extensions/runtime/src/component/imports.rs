@@ -262,7 +262,6 @@ fn random_u64(context: &mut Context<'_>) -> wasmtime::Result<u64> {
 }
 
 fn fill_random(context: &mut Context<'_>, bytes: &mut [u8]) -> wasmtime::Result<()> {
-    clocks::count_varying_reading();
     for chunk in bytes.chunks_mut(CHECK_INTERVAL_BYTES) {
         context.data_mut().time_budget.charge(chunk.len())?;
         getrandom::fill(chunk)?;

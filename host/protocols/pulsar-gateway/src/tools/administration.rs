@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use reqwest::Method;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use weir_inspect::{Positions, ToolError};
 use weir_types::{MessagePosition, NamespaceName, Position, SeekTo, TopicName};
 
 use super::cursor::InternalStats;
 use crate::Gateway;
-use crate::cluster::rest::{Rest, encode};
+use crate::cluster::rest::encode;
 
 impl Gateway {
     /// Returns the names of the tenants.
@@ -47,42 +46,7 @@ impl Gateway {
 
     /// Returns Pulsar's statistics of a non-partitioned topic or a partition.
     pub async fn stats(&self, topic: &TopicName) -> Result<Value, ToolError> {
-        self.topic_resource(topic, "stats").await
-    }
-
-    /// Returns how many messages of a subscription have expired since the broker loaded the partition.
-    pub async fn expired(&self, partition: &TopicName, subscription: &str) -> Result<u64, ToolError> {
-        let stats = self.stats(partition).await?;
-        Ok(stats["subscriptions"][subscription]["totalMsgExpired"].as_u64().unwrap_or(0))
-    }
-
-    /// Returns why a backlog quota may skip the messages that a rewind returns to a backlog, if it may.
-    pub async fn eviction_risk(&self, partition: &TopicName) -> Result<Option<String>, ToolError> {
-        let quotas = match self.rest.query(&partition.base(), &["backlogQuotaMap"], "applied=true").await {
-            // The cluster may have no topic policies.
-            Err(error) if !Rest::is_outage(&error) => {
-                let path = format!("namespaces/{}/backlogQuotaMap", partition.namespace());
-                self.rest.get_path(&path, None).await
-            }
-            answer => answer,
-        };
-        let quotas: Value = match quotas {
-            Ok(quotas) => quotas.unwrap_or_default(),
-            Err(error) => {
-                return Ok(Some(format!("cannot read the backlog quota of {partition}: {}", error.text)));
-            }
-        };
-        let limit = |kind: &str, name: &str| {
-            let quota = Some(&quotas[kind]).filter(|it| it["policy"] == "consumer_backlog_eviction")?;
-            quota[name].as_u64().filter(|limit| *limit > 0)
-        };
-        let may_evict = match limit("destination_storage", "limitSize") {
-            _ if limit("message_age", "limitTime").is_some() => true,
-            Some(bytes) => self.stats(partition).await?["storageSize"].as_u64() >= Some(bytes),
-            None => false,
-        };
-        Ok(may_evict
-            .then(|| format!("the backlog quota of {partition} may evict the messages before they arrive")))
+        self.rest.get(topic, &["stats"]).await?.ok_or_else(|| ToolError::TopicNotFound(topic.to_string()))
     }
 
     /// Returns the ledgers of a non-partitioned topic or a partition, and the backlogs of those subscriptions that exist.
@@ -91,7 +55,7 @@ impl Gateway {
         topic: &TopicName,
         subscriptions: &[String],
     ) -> Result<Positions, ToolError> {
-        let stats: InternalStats = self.topic_resource(topic, "internalStats").await?;
+        let stats: InternalStats = self.internal_stats(topic).await?;
         let (mut backlogs, mut acknowledged) = (BTreeMap::new(), BTreeMap::new());
         for name in subscriptions {
             if let Some(cursor) = stats.cursor(topic, name)? {
@@ -101,7 +65,13 @@ impl Gateway {
         }
         let ends = stats.ledger_ends();
         let floor = ends.first().map_or(Position::MIN, |end| Position::start_of(end.ledger));
-        Ok(Positions { ends, floor, backlogs, acknowledged })
+        let compacted_before = stats.cursor(topic, "__compaction")?.map(|cursor| cursor.start());
+        Ok(Positions { ends, floor, backlogs, acknowledged, compacted_before })
+    }
+
+    pub(super) async fn internal_stats(&self, topic: &TopicName) -> Result<InternalStats, ToolError> {
+        let stats = self.property_budget.spend(self.rest.get(topic, &["internalStats"])).await?;
+        stats.ok_or_else(|| ToolError::TopicNotFound(topic.to_string()))
     }
 
     /// Moves a subscription of a non-partitioned topic or a partition.
@@ -116,7 +86,8 @@ impl Gateway {
         };
         let mut path = vec!["subscription", subscription, "resetcursor"];
         path.extend(time.as_deref());
-        let exists = self.rest.change(Method::POST, topic, &path, None, body.as_ref()).await?;
+        let reset = self.rest.change(Method::POST, topic, &path, None, body.as_ref());
+        let exists = self.property_budget.spend(reset).await?;
         exists.ok_or_else(|| ToolError::SubscriptionNotFound(subscription.to_owned()))
     }
 
@@ -134,13 +105,5 @@ impl Gateway {
         }
         self.subscription_deleted(topic, subscription).await;
         Ok(())
-    }
-
-    async fn topic_resource<T: DeserializeOwned>(
-        &self,
-        topic: &TopicName,
-        name: &str,
-    ) -> Result<T, ToolError> {
-        self.rest.get(topic, &[name]).await?.ok_or_else(|| ToolError::TopicNotFound(topic.to_string()))
     }
 }

@@ -35,6 +35,7 @@ pub(super) struct InternalStats {
     cursors: HashMap<String, CursorStats>,
     ledgers: Vec<LedgerStats>,
     last_confirmed_entry: String,
+    current_ledger_size: u64,
 }
 
 #[derive(Deserialize)]
@@ -42,6 +43,7 @@ pub(super) struct InternalStats {
 struct LedgerStats {
     ledger_id: u64,
     entries: u64,
+    size: u64,
 }
 
 #[derive(Deserialize)]
@@ -54,13 +56,23 @@ struct CursorStats {
 impl InternalStats {
     /// Returns the position after the last entry of each ledger, oldest first.
     pub(super) fn ledger_ends(&self) -> Vec<Position> {
-        let end = |&LedgerStats { ledger_id, entries }| {
+        let end = |&LedgerStats { ledger_id, entries, .. }| {
             // The open ledger is listed as empty.
             let last = self.last_confirmed_entry.strip_prefix(&format!("{ledger_id}:"));
             let last = last.and_then(|entry| entry.parse::<u64>().ok());
             Position { ledger: ledger_id, entry: last.map_or(entries, |last| last.saturating_add(1)) }
         };
         self.ledgers.iter().map(end).collect()
+    }
+
+    /// Estimates the size of the entries from a position on, as Pulsar does for a backlog: by each ledger's average.
+    pub(super) fn bytes_from(&self, start: Position) -> u64 {
+        let bytes = |(ledger, end): (&LedgerStats, Position)| {
+            let size = if ledger.entries < end.entry { self.current_ledger_size } else { ledger.size };
+            let entries = end.entry - start.clamp(Position::start_of(end.ledger), end).entry;
+            (u128::from(size) * u128::from(entries) / u128::from(end.entry.max(1))) as u64
+        };
+        self.ledgers.iter().zip(self.ledger_ends()).map(bytes).sum()
     }
 
     /// Returns `None` if the subscription does not exist.

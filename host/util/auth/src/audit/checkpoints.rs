@@ -1,6 +1,5 @@
-//! The checkpoints of recent changes: `checkpoints/SHA256/MILLISECONDS-RANDOM.json`. Their content is opaque here. All methods block.
+//! The checkpoints of recent changes: `checkpoints/SHA256/MILLISECONDS-ID.json`. Their content is opaque here. All methods block.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::ops::RangeInclusive;
 
@@ -14,19 +13,29 @@ const KEPT_CHECKPOINTS: usize = 1000;
 
 const MAX_CHECKPOINT_BYTES: u64 = 64 << 20;
 
+fn name(key: &str, time: u64, id: u64) -> String {
+    format!("{}/{time:015}-{id:016x}.json", folder_in(FOLDER, key))
+}
+
 impl AuditLog {
-    /// Stores a checkpoint under a key, and deletes that key's oldest ones.
+    /// Stores a checkpoint under a key, and deletes that key's oldest ones. It replaces one with the same time and id.
     ///
     /// # Errors
     /// Fails if the store does.
-    pub fn store_checkpoint(&self, key: &str, time: u64, json: &[u8]) -> io::Result<()> {
-        let folder = folder_in(FOLDER, key);
-        let suffix = RandomState::new().hash_one(time);
-        self.0.bucket.put(&format!("{folder}/{time:015}-{suffix:016x}.json"), json)?;
+    pub fn store_checkpoint(&self, key: &str, time: u64, id: u64, json: &[u8]) -> io::Result<()> {
+        self.0.bucket.put(&name(key, time, id), json)?;
         for (_, name) in self.list_checkpoints(key)?.into_iter().skip(KEPT_CHECKPOINTS) {
             self.0.bucket.delete(&name)?;
         }
         Ok(())
+    }
+
+    /// Deletes a checkpoint, if it exists.
+    ///
+    /// # Errors
+    /// Fails if the store does.
+    pub fn delete_checkpoint(&self, key: &str, time: u64, id: u64) -> io::Result<()> {
+        self.0.bucket.delete(&name(key, time, id))
     }
 
     /// Returns the newest checkpoint of a key and a period that `select` accepts.

@@ -70,7 +70,7 @@ fn rewind_command(step: &StepReport, since: u64) -> Option<String> {
             let time =
                 humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_millis(since));
             let command = ShellCommand::new("weir subscription rewind").arg(topic.as_str());
-            Some(command.option("-s", &step.subscription).option("--to", time).to_string())
+            Some(command.option("-s", &step.subscription).option("--missed-since", time).to_string())
         }
         Target::Group(name) | Target::Pattern(name) => {
             let (topic, group) = name.split_once('@')?;

@@ -7,7 +7,7 @@ use weir_broker::{Broker, QuarantineItem, QuarantineSelection, Topic};
 use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
 use weir_types::{MessagePosition, TopicName};
 
-use super::{ListParams, MessageId, PageCursor, Quarantine, SelectParams, ShowParams};
+use super::{ListParams, MessageId, PageCursor, Quarantine, ReleaseOptions, SelectParams, ShowParams};
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -107,11 +107,10 @@ impl Quarantine for Arc<Broker> {
         &'a self,
         _: &'a Access,
         params: &'a SelectParams,
-        to: Option<TopicName>,
-        _: bool,
+        options: ReleaseOptions,
     ) -> BoxFuture<'a, ApiResult<QuarantineChanged>> {
         Box::pin(async move {
-            if to.is_some() {
+            if options.to.is_some() {
                 return Err(ApiError::conflict(
                     "only a gateway releases messages to a topic; the embedded broker keeps them in place, so omit --to \
                  (to=TOPIC) to release them to their own subscription",

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use weir_inspect::ToolError;
 use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
+use weir_plan::recovery::release;
 use weir_pulsar_gateway::{Destination, Gateway, Origin};
 use weir_types::access::Permission;
 use weir_types::{MessagePosition, TopicName};
 
-use super::{ListParams, PageCursor, Quarantine, SelectParams, ShowParams};
+use super::{ListParams, PageCursor, Quarantine, ReleaseOptions, SelectParams, ShowParams};
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::ApiResult;
-use crate::weir::{audit, recovery};
+use crate::weir::audit;
 
 impl Quarantine for Arc<Gateway> {
     fn list(&self, params: ListParams, page_size: usize) -> BoxFuture<'_, ApiResult<QuarantinePage>> {
@@ -41,19 +42,21 @@ impl Quarantine for Arc<Gateway> {
         &'a self,
         access: &'a Access,
         params: &'a SelectParams,
-        to: Option<TopicName>,
-        force: bool,
+        options: ReleaseOptions,
     ) -> BoxFuture<'a, ApiResult<QuarantineChanged>> {
         Box::pin(async move {
             let (topic, origin) = in_cluster(params)?;
-            let Some(to) = to else {
-                return recovery::release(access, topic, params.subscription.clone(), origin).await;
+            let Some(to) = options.to else {
+                let requester = access.requester();
+                return Ok(
+                    release(&requester, &topic, &params.subscription, origin, options.ignore_quota).await?
+                );
             };
             // The gateway publishes with its own credentials, so the caller's rights on the target are checked here.
             access.require(&Permission::Produce(to.clone())).await?;
             let may_subscribe =
                 access.has(&Permission::TenantAdmin(to.namespace().tenant().to_owned())).await?;
-            let destination = Destination { topic: to, is_forced: force, may_subscribe };
+            let destination = Destination { topic: to, is_forced: options.force, may_subscribe };
             let detail = format!("subscription {:?}, to {}", params.subscription, destination.topic);
             let announce = |detail| access.announce("quarantine.release", audit::of_topic(&topic, detail));
             let without_outcome = announce(detail.clone()).await?;

@@ -1,10 +1,13 @@
-//! The one limit on a gateway's requests for subscription properties.
+//! The one limit on a gateway's requests for subscription properties and cursors.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use weir_pulsar_common::RequestError;
+
+use super::requests::is_limited;
 
 /// The number of requests that each [`Lane`] may have in progress.
 const MAX_IN_PROGRESS: usize = 12;
@@ -33,12 +36,14 @@ pub(super) enum Lane {
     Refresh,
     /// The subscription's last request has failed, so its broker may not answer.
     Retry,
+    /// A change, a rewind or a recovery reads or moves cursors.
+    Cursors,
 }
 
 /// Decides when each request starts.
 pub(crate) struct Budget {
     /// For each lane, the right to be its next request, and a permit for each one in progress.
-    lanes: [(tokio::sync::Mutex<()>, Arc<Semaphore>); 4],
+    lanes: [(tokio::sync::Mutex<()>, Arc<Semaphore>); 5],
     turn: tokio::sync::Mutex<()>,
     pace: Mutex<Pace>,
 }
@@ -95,6 +100,20 @@ impl Budget {
             let Err(next) = self.pace.lock().start(Instant::now()) else { return permit };
             tokio::time::sleep_until(next.into()).await;
         }
+    }
+
+    /// Makes a request about cursors when its turn has come.
+    pub(crate) async fn spend<T>(
+        &self,
+        request: impl Future<Output = Result<T, RequestError>>,
+    ) -> Result<T, RequestError> {
+        let _permit = self.turn(Lane::Cursors).await;
+        let began = Instant::now();
+        let answer = request.await;
+        if answer.as_ref().is_err_and(is_limited) {
+            self.slow_down(began);
+        }
+        answer
     }
 
     /// Notes that the cluster has answered 429 to a request.

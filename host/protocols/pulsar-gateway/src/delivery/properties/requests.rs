@@ -39,7 +39,7 @@ pub(super) async fn metered<T>(
         match lane {
             // A broker that hangs must not keep the lanes of the healthy subscriptions full. The repetition has more time.
             Lane::Confirmation | Lane::Refresh => until((began + PATIENCE).into(), request).await,
-            Lane::Admission | Lane::Retry => request.await,
+            Lane::Admission | Lane::Retry | Lane::Cursors => request.await,
         }
     };
     let answer = weir_tasks::contain_async("a request for subscription properties", request).await;
