@@ -55,8 +55,14 @@ def wrong_changes(site, reader, weir, selector):
         if site.sent == 300:
             until("a report", lambda: site.run(weir, "gateway", "status").stdout, lambda text: "and rewind" in text)
         printed = reader.follow(weir)
-        assert "messages back" in printed and "may be duplicates" not in printed, printed
+        assert "messages back" in printed and "may arrive twice" not in printed, printed
         assert not site.missing(), printed
+    site.put(weir, WRONG_ROWS)
+    site.publish(150)
+    assert site.missing()
+    site.put(weir, RIGHT_ROWS)
+    printed = reader.follow(weir)
+    assert "messages back" in printed and not site.missing(), printed
 
 
 def lost_store(site, reader, weir):

@@ -1,10 +1,11 @@
 """A model of pauses and recoveries, in both modes. Each round makes a mistake, and disturbs its recovery.
 
-Every wanted message must arrive. None may arrive twice, unless a seek has asked for that.
+Every wanted message must arrive. None may arrive twice, unless a seek has asked for that, or a crash has lost the memory.
 """
 
 import collections
 import contextlib
+import datetime
 import json
 import os
 import random
@@ -18,8 +19,8 @@ from servers import Weir, until
 
 PARTITIONS = 2
 RIGHT = 'payload.n % 5 != 0 && !(string(payload.n % 7) in table("blocked"))'
-MISTAKES = ["binding", "two bindings", "table", "quarantine"]
-DISTURBANCES = ["none", "pause", "kill", "further mistake", "rewind", "seek"]
+MISTAKES = ["binding", "two bindings", "table", "quarantine", "late row"]
+DISTURBANCES = ["restart", "pause", "kill", "further mistake", "rewind", "seek"]
 
 
 class Model(contextlib.ExitStack):
@@ -100,6 +101,10 @@ class Model(contextlib.ExitStack):
         if mistake == "table":
             self.put(6, 2)
             undo = [["table", "rollback", "blocked", "--rewind"]]
+        elif mistake == "late row":
+            since = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+            self.put(6, 4)
+            undo = [["subscription", "rewind", self.topic, "-s", "s", "--missed-since", since]]
         elif mistake == "quarantine":
             self.run("filter", "bind", *self.selector, "--cel", f"{RIGHT} && payload.m == 1")
             if self.rng.random() < 0.7:
@@ -113,15 +118,20 @@ class Model(contextlib.ExitStack):
             self.bind(f"{RIGHT} && payload.n % 4 != 1")
             self.publish(self.rng.randrange(40, 90) * self.scale)
             self.drain()
+        if mistake == "late row":
+            self.put(6)
         assert self.wanted(first) - self.received.keys(), f"{mistake} has lost nothing"
         return undo
+
+    def restart(self, how):
+        for weir in self.weirs:
+            weir.stop(how)
+            weir.start(self.binary)
 
     def disturb(self, disturbance):
         """Returns whether all messages are to arrive again."""
         if disturbance == "kill":
-            for weir in self.weirs:
-                weir.stop(signal.SIGKILL)
-                weir.start(self.binary)
+            self.restart(signal.SIGKILL)
         elif disturbance == "further mistake":
             self.bind("payload.n % 2 == 0")
             self.run("filter", "rollback", *self.selector, "--rewind")
@@ -145,8 +155,11 @@ class Model(contextlib.ExitStack):
             self.run("subscription", "pause", self.topic, "-s", "s")
             known = self.received.copy()
             self.publish(20)
-        elif disturbance != "none":
+        else:
             self.disconnect()
+        has_crashed = disturbance == "kill" and self.rng.random() < 0.5
+        if has_crashed or disturbance == "restart":
+            self.restart(signal.SIGKILL if has_crashed else signal.SIGTERM)
         for command in undo:
             self.run(*command)
         if disturbance == "pause":
@@ -154,7 +167,7 @@ class Model(contextlib.ExitStack):
             assert len(self.notices("paused")) == 1
             self.run("subscription", "resume", self.topic, "-s", "s")
         had = self.received.copy()
-        repeats_all = self.disturb(disturbance)
+        repeats_all = not has_crashed and self.disturb(disturbance)
         self.drain()
         until("the end of the recovery", lambda: not self.notices("recovering"))
         context = f"{mistake}, {disturbance}:\n{self.printed}"
@@ -164,12 +177,9 @@ class Model(contextlib.ExitStack):
             self.run("quarantine", "drop", self.topic, "-s", "s", "--all")
             return
         repeated = sorted(n for n, times in (self.received - before).items() if times > 1 or n in before)
-        # Either of two wrong filters may have evaluated a message.
-        if mistake == "two bindings":
-            assert "may be duplicates" in self.printed, context
-            repeated = [n for n in repeated if n % 3 != 1 and n % 4 != 1]
-        assert not repeated, f"{repeated} have arrived twice, {context}"
-        assert json.loads(self.run("quarantine", "list", self.topic, "-s", "s", "-o", "json")) == [], context
+        assert not repeated or (has_crashed and "arrives twice" in self.printed), f"{repeated} have arrived twice, {context}"
+        listing = ["quarantine", "list", self.topic, "-s", "s", "-o", "json"]
+        until(f"an empty quarantine, {context}", lambda: json.loads(self.run(*listing)), lambda rows: not rows)
 
     def release_under_a_quota(self):
         """A rewind would exceed the quota, and the broker would skip the messages."""

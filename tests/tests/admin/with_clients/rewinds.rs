@@ -97,10 +97,7 @@ fn class_configuration_is_shown_and_can_be_undone_after_a_restart() {
     assert!(run(&weir, "extension show weir.Cel").unwrap().contains("region=='eu'"));
     assert!(run(&weir, "extension rollback weir.Cel --config").unwrap().contains("rolled back"));
     let repeated = run(&weir, "extension rollback weir.Cel --config --rewind").unwrap();
-    assert!(
-        repeated.contains("nothing changed") && repeated.contains("no longer has all of the former"),
-        "{repeated}"
-    );
+    assert!(repeated.contains("nothing changed") && repeated.contains("gets 1 message back"), "{repeated}");
     let mut client = Driver::start(Client::Python, &weir.service_url());
     client.subscribe("t", "s", "");
     client.consume("s", &["eu2"]);
@@ -116,17 +113,18 @@ fn class_configuration_is_shown_and_can_be_undone_after_a_restart() {
 }
 
 #[test]
-fn filter_with_state_is_not_trusted_to_repeat_its_verdicts() {
+fn filter_with_state_gets_back_only_what_it_has_rejected() {
     let weir = Home::new().start();
     let _ = weir.register("demo.Misbehaving", &read("misbehaving", Form::Component)).ok();
     let mut client = Driver::start(Client::Python, &weir.service_url());
     run(&weir, "filter bind --topic t --cel true").unwrap();
     client.subscribe("t", "s", "");
     run(&weir, "filter bind --topic t demo.Misbehaving").unwrap();
-    // It accepts only the first message that an instance sees, so a second pass over the same messages rejects `a`.
-    client.publish("t", "", &["a\t.do=first"]);
+    // It accepts only the first message that an instance sees.
+    client.publish("t", "", &["a\t.do=first", "b\t.do=first"]);
     client.consume("s", &["a"]);
     weir.wait_for_backlog("public/default/t", "s", 0);
     let printed = run(&weir, "filter rollback --topic t --rewind").unwrap();
-    assert!(printed.contains("keep state"), "{printed}");
+    assert!(printed.contains("gets 1 message back"), "{printed}");
+    client.consume("s", &["b"]);
 }

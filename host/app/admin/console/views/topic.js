@@ -32,7 +32,7 @@ function subscriptionCard(session, topic, subscription) {
       link("Consumers", href("consumers", target), "button small"),
       !session["read-only"] &&
         topic.startsWith("persistent:") &&
-        button("Rewind", () => rewind(page.session, target), { style: "small" }),
+        button("Rewind", () => rewind(session, target), { style: "small" }),
     ],
   });
 }
