@@ -9,7 +9,7 @@ import time
 import servers
 
 from .bench import DEFAULT_SIZE, Bench
-from .cases import consumers, fan_out, instances, listing, small_queue, tables
+from .cases import consumers, fan_out, instances, listing, recovery, small_queue, tables
 
 # Pulsar starts with the first case that needs it. The cases that leave it with the most work come last.
 CASES = {
@@ -19,6 +19,7 @@ CASES = {
     "small-queue-pulsar": small_queue.on_pulsar,
     "fan-out-pulsar": fan_out.on_pulsar,
     "tables-pulsar": tables.on_pulsar,
+    "recovery-pulsar": recovery.on_pulsar,
     "consumers-pulsar": consumers.on_pulsar,
     "listing-pulsar": listing.on_pulsar,
 }

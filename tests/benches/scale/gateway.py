@@ -32,6 +32,11 @@ class Gateway(servers.Weir):
         """Returns the resident memory without mapped files, whose pages depend on which code has run."""
         return self._memory("RssAnon")
 
+    def metric(self, name: str) -> float:
+        """Returns the value of a metric that has one series."""
+        lines = self.call("GET", "/metrics").decode().splitlines()
+        return next(float(line.rpartition(" ")[2]) for line in lines if line.startswith(name))
+
     def settle(self) -> None:
         """Waits for background work to end, so that it counts towards the step that caused it."""
         for _ in range(round(MAX_SETTLE_SECONDS / IDLE_INTERVAL_SECONDS)):

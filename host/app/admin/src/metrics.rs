@@ -161,6 +161,11 @@ fn broker(admin: &Admin, registry: &mut Registry) {
             "Recoveries that have held delivery for over five minutes, or have not advanced for an hour",
             admin.recoveries.stalled() as u64,
         ),
+        (
+            "remembered_acks_bytes",
+            "Memory of the acknowledgements that this instance remembers for recoveries",
+            admin.bindings.acknowledgements().size() as u64,
+        ),
         ("producers", "Connected producers", producers),
         ("consumers", "Connected consumers", consumers),
         ("unacked_messages", "Messages delivered to consumers and not yet acknowledged", unacked_messages),
