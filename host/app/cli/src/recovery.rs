@@ -145,7 +145,7 @@ fn print_rewind(rewind: &Rewind) {
     let command = command(rewind);
     if rewind.rewound {
         let returning = match rewind.returning {
-            Some(0) => "has missed no message".to_owned(),
+            Some(0) => "has missed no message that its filters now accept".to_owned(),
             Some(messages) => format!("gets {} back", output::pluralize(messages, "message", "messages")),
             None => "gets its missed messages back".to_owned(),
         };

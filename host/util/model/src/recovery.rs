@@ -92,7 +92,7 @@ pub struct Rewind {
     /// the rewind, so stop them first.
     pub busy: bool,
     /// Whether its consumers have acknowledged cumulatively. One that keeps running drops the messages as duplicates.
-    /// This implies `busy`.
+    /// This implies `busy`. Once it is `rewound`, only connected consumers count.
     pub cumulative: bool,
     /// Whether the server has rewound it, or has found that it lacks no message.
     pub rewound: bool,

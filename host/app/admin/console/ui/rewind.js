@@ -20,7 +20,7 @@ function describe({ subscription, returning, doubt, note, problem, missing, busy
   const twice = doubt ? `Messages may arrive twice, because ${doubt}` : "Any that weir has forgotten arrive twice";
   const left = [problem, ...missing, busy && "its consumers held messages; stop them, and repeat this"].filter(Boolean);
   return [
-    `Subscription ${subscription} ${returning === 0 ? "has missed no message" : `gets ${amount} back`}`,
+    `Subscription ${subscription} ${returning === 0 ? "has missed no message that its filters now accept" : `gets ${amount} back`}`,
     returning !== 0 && twice,
     note && `Note: ${note}`,
     left.length > 0 && `The recovery is incomplete: ${left.join("; ")}`,

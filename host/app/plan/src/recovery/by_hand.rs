@@ -15,6 +15,7 @@ use super::controls::SubscriptionId;
 use super::doubts::deletions;
 use super::driver::Outcome;
 use super::observed::Observed;
+use super::reports::CLOCK_MARGIN_MILLIS;
 use super::start::{Confirmation, Wanted, start_one};
 use super::stored::{describe_missing, first_entry, is_retained_since, message_id};
 use super::subject::{Keys, subjects_of};
@@ -99,6 +100,8 @@ pub async fn recover_by_hand(
         request.done.insert(partition.clone(), Spans::of_entries(Position::MIN, start));
         entries.insert(partition, start..end);
     }
+    let running = instance.bindings.recovery(&subscription.topic, &name).map(|recovery| recovery.id);
+    request.done_recoveries.extend(running.filter(|id| id + CLOCK_MARGIN_MILLIS < time));
     request.acknowledged_since = (!history.was_moved).then_some(since);
     rewind.position =
         Vec::from_iter(entries.iter().map(|(partition, it)| message_id(partition, it.start))).join(",");
@@ -151,8 +154,9 @@ async fn missing(
         }
         None => None,
     };
-    let is_stored = start >= positions.floor && published.is_some_and(|published| published <= time);
-    let is_complete = is_stored || is_retained_since(instance, partition, time).await;
+    let is_complete = start >= positions.floor
+        && (published.is_some_and(|published| published <= time)
+            || is_retained_since(instance, partition, time).await);
     Ok((!is_complete).then(|| describe_missing(partition, oldest, published)))
 }
 

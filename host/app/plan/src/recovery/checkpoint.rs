@@ -3,7 +3,7 @@
 //! A checkpoint is read from the cluster before the commit and stored after it, so it is never later than its change.
 //! If either step fails, the change is still made, and warns that its rollback will not know where to start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::ops::RangeInclusive;
@@ -19,6 +19,7 @@ use weir_filter::recovery::Since;
 use weir_model::timestamp;
 use weir_types::{MessagePosition, Position, SeekTo, TopicName};
 
+use super::controls::running;
 use super::previous_config;
 use super::subject::{Dependents, Keys, Subject};
 use super::survey::{Backlogs, CONCURRENT_REQUESTS, Surveyor};
@@ -53,6 +54,9 @@ pub(crate) struct Checkpoint {
     /// The generation of the shared state that the change has written.
     #[serde(skip_serializing_if = "Option::is_none")]
     generation: Option<u64>,
+    /// The ids of the recoveries that were running.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) recoveries: BTreeSet<u64>,
     /// In the record of a rewind, whether that is a recovery.
     is_recovery: bool,
     /// Whether some backlogs could not be read.
@@ -186,6 +190,7 @@ impl Checkpoint {
         let version = |subject: Subject| Some((subject.key(), subject.version_in(&instance.extensions)?));
         self.versions = replaced.keys().cloned().chain(classes).filter_map(version).collect();
         self.configs = previous_config::updates(instance, proposal, timestamp(SystemTime::now()));
+        self.recoveries = running(proposal.bindings()).iter().map(|(_, recovery)| recovery.id).collect();
         if self.time.is_some() || replaced.is_empty() {
             return;
         }

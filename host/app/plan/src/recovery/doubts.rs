@@ -384,6 +384,10 @@ impl RewindCheck {
         Ok(check)
     }
 
+    pub(super) fn is_cumulative(&self) -> bool {
+        self.is_cumulative
+    }
+
     pub(super) fn has_consumers(&self) -> bool {
         self.has_consumers
     }

@@ -47,7 +47,9 @@ pub(super) struct Outcome {
     pub(super) doubt: Option<String>,
     /// Whether a consumer holds a message, whose acknowledgement can complete others.
     pub(super) is_held: bool,
-    /// Why else the messages may not arrive.
+    /// Whether a connected consumer acknowledges cumulatively, and so drops the messages as duplicates.
+    pub(super) is_cumulative: bool,
+    /// Why the messages may not arrive.
     pub(super) problem: Option<String>,
     /// What else the operator should know.
     pub(super) note: Option<String>,

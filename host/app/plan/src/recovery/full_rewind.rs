@@ -40,6 +40,7 @@ pub(super) async fn run(requester: &Requester, wanted: &Wanted, reason: &str) ->
     }
     let check = RewindCheck::begin(instance, &Vec::from_iter(starts.keys().cloned()), name).await?;
     let has_consumers = check.has_consumers();
+    let is_cumulative = has_consumers && check.is_cumulative();
     let is_held = has_consumers && !wait_for_consumers(instance, wanted).await?;
 
     let record = audit_record(requester, "subscription.rewind", &wanted.subscription);
@@ -57,7 +58,14 @@ pub(super) async fn run(requester: &Requester, wanted: &Wanted, reason: &str) ->
     record.finish(instance).await;
 
     let problem = check.finish(instance).await?.filter(|_| has_consumers).map(str::to_owned);
-    Ok(Outcome { returning: None, doubt: Some(reason.to_owned()), is_held, problem, ..Outcome::default() })
+    Ok(Outcome {
+        returning: None,
+        doubt: Some(reason.to_owned()),
+        is_held,
+        is_cumulative,
+        problem,
+        ..Outcome::default()
+    })
 }
 
 /// Lets consumers acknowledge the entries from before the request, and returns whether they have. After the rewind, the

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use weir_filter::Spans;
 use weir_filter::recovery::{MessageSet, RunningRecovery};
 use weir_pulsar_gateway::Gateway;
@@ -25,27 +26,32 @@ struct Release {
 /// Follows the recoveries with dead letters, on any instance.
 #[derive(Default)]
 pub(super) struct LetterDropper {
-    releases: Vec<Release>,
+    /// Those that the state had when it was last followed.
+    known: Mutex<Vec<Arc<RunningRecovery>>>,
+    releases: Mutex<Vec<Release>>,
     failure: Problem,
 }
 
 impl LetterDropper {
-    /// Notes the recoveries that deliver. One can end before the next [`step`](Self::step).
-    pub(super) fn follow_state(&mut self, instance: &Instance) {
-        for (subscription, recovery) in running(&instance.bindings) {
-            let is_known = self.releases.iter().any(|it| Arc::ptr_eq(&it.recovery, &recovery));
-            if !is_known && !recovery.letters.is_empty() && !recovery.holds_delivery() {
-                self.releases.push(Release { subscription, recovery, handled: BTreeMap::new() });
+    /// Notes the recoveries that deliver. Call it also during a [`step`](Self::step), because one can begin and end meanwhile.
+    pub(super) fn follow_state(&self, instance: &Instance) {
+        let mut current = running(&instance.bindings);
+        current.retain(|(_, recovery)| !recovery.letters.is_empty() && !recovery.holds_delivery());
+        let recoveries = current.iter().map(|(_, recovery)| Arc::clone(recovery)).collect();
+        let known = std::mem::replace(&mut *self.known.lock(), recoveries);
+        for (subscription, recovery) in current {
+            if !known.iter().any(|it| Arc::ptr_eq(it, &recovery)) {
+                self.releases.lock().push(Release { subscription, recovery, handled: BTreeMap::new() });
             }
         }
     }
 
     /// Drops the letters of the messages that have been handled since the last step. Returns whether it has asked the cluster.
-    pub(super) async fn step(&mut self, instance: &Instance, gateway: &Gateway) -> bool {
+    pub(super) async fn step(&self, instance: &Instance, gateway: &Gateway) -> bool {
         let (mut has_asked, mut failure) = (false, None);
-        for mut release in std::mem::take(&mut self.releases) {
-            let current = instance.bindings.control(release.subscription.subscriber()).recovery;
-            let is_current = current.is_some_and(|current| Arc::ptr_eq(&current, &release.recovery));
+        let releases = std::mem::take(&mut *self.releases.lock());
+        for mut release in releases {
+            let is_current = self.known.lock().iter().any(|it| Arc::ptr_eq(it, &release.recovery));
             release.take_handled();
             if !release.handled.is_empty() {
                 has_asked = true;
@@ -57,7 +63,7 @@ impl LetterDropper {
                 }
             }
             if is_current || !release.handled.is_empty() {
-                self.releases.push(release);
+                self.releases.lock().push(release);
             }
         }
         self.failure.set(failure);

@@ -41,8 +41,8 @@ pub(super) const SETTLE_INTERVAL: Duration = Duration::from_millis(150);
 /// Time for which the driver waits for the reports of the other instances.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time by which the clock of a stopped instance may have been behind.
-const CLOCK_MARGIN: Duration = Duration::from_mins(1);
+/// Time by which the clock of another instance may be behind.
+pub(super) const CLOCK_MARGIN_MILLIS: u64 = 60_000;
 
 /// A partition and a subscription's name.
 type Cursor = (TopicName, String);
@@ -216,7 +216,7 @@ fn delete_expired(store: &Bucket, folder: &str) -> io::Result<Vec<String>> {
 
 /// Reads the memories of the instances that have stopped since a time.
 fn read_saved(store: &Bucket, wanted: &Wanted, since: u64) -> io::Result<Vec<(Cursor, Report)>> {
-    let (earliest, mut reports) = (since.saturating_sub(CLOCK_MARGIN.as_secs() * 1000), Vec::new());
+    let (earliest, mut reports) = (since.saturating_sub(CLOCK_MARGIN_MILLIS), Vec::new());
     for object in store.list(SAVED)? {
         let stopped = object.name.split_once('-').and_then(|(time, _)| time.parse::<u64>().ok());
         if stopped.is_none_or(|stopped| stopped < earliest) {

@@ -228,6 +228,7 @@ fn wanted(
     let mut request = RecoveryRequest {
         mistake_time: Some(checkpoint.time?),
         acknowledged_since: checkpoint.acknowledged_since().filter(|_| !may_have_moved),
+        done_recoveries: checkpoint.recoveries.clone(),
         ..RecoveryRequest::default()
     };
     let mut entries = BTreeMap::new();

@@ -137,6 +137,7 @@ impl Search<'_> {
         }
         if has_consumers {
             let check = RewindCheck::begin(instance, &Vec::from_iter(starts.keys().cloned()), name).await?;
+            outcome.is_cumulative = check.is_cumulative();
             let risk = check.finish(instance).await?.filter(|_| !outcome.is_held);
             outcome.problem = outcome.problem.or(risk.map(str::to_owned));
         }
@@ -215,7 +216,8 @@ impl Search<'_> {
                 .and_then(|it| it.partitions.get(*partition))
                 .filter(|it| !it.was_reset())
                 .cloned(),
-            is_earlier_done: earlier.is_some_and(|it| request.mistake_time.is_none_or(|time| it.id < time)),
+            is_earlier_done: earlier
+                .is_some_and(|it| request.mistake_time.is_none() || request.done_recoveries.contains(&it.id)),
         });
         let findings = self.read(cursor, &evidence, requested.start).await?;
         if request.mistake_time.is_some() && positions.floor > requested.start {

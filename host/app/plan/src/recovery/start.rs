@@ -63,14 +63,15 @@ impl Outcome {
     /// Adds the result of a recovery to its row in a response.
     pub(super) fn report(result: PlanResult<Self>, rewind: &mut Rewind) {
         match result {
-            Ok(Self { returning, doubt, is_held, problem, note, .. }) => {
+            Ok(Self { returning, doubt, is_held, is_cumulative, problem, note, .. }) => {
                 rewind.rewound = true;
                 rewind.returning = returning;
                 rewind.doubtful = if doubt.is_some() { returning.unwrap_or(0) } else { 0 };
                 rewind.doubt = doubt;
                 rewind.note = note;
-                rewind.busy = is_held || rewind.cumulative;
-                rewind.problem = problem;
+                rewind.cumulative = is_cumulative;
+                rewind.busy = is_held || is_cumulative;
+                rewind.problem = problem.filter(|_| !is_cumulative);
             }
             Err(error) => rewind.problem = Some(error.reason),
         }

@@ -200,15 +200,23 @@ async fn watch(instance: &Instance) {
 
 async fn drop_letters(instance: &Instance) {
     let Some(gateway) = instance.cluster.gateway() else { return };
-    let (mut dropper, mut next_step) = (LetterDropper::default(), Instant::now());
-    loop {
-        sleep(STEP_INTERVAL).await;
-        dropper.follow_state(instance);
-        let step = async {
-            if Instant::now() >= next_step && dropper.step(instance, gateway).await {
-                next_step = Instant::now() + LETTERS_INTERVAL;
-            }
-        };
-        contained(step).await;
-    }
+    let dropper = LetterDropper::default();
+    let follow = async {
+        loop {
+            sleep(STEP_INTERVAL).await;
+            dropper.follow_state(instance);
+        }
+    };
+    let drop_handled = async {
+        loop {
+            sleep(STEP_INTERVAL).await;
+            let step = async {
+                if dropper.step(instance, gateway).await {
+                    sleep(LETTERS_INTERVAL).await;
+                }
+            };
+            contained(step).await;
+        }
+    };
+    tokio::join!(follow, drop_handled);
 }

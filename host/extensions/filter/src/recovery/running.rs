@@ -1,6 +1,6 @@
 //! Running recoveries. They are stored and shared with the bindings, and the serde names are the stored format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -54,6 +54,8 @@ pub struct RecoveryRequest {
     pub mistake_time: Option<u64>,
     /// The remembered acknowledgements that count. With `None`, none do.
     pub acknowledged_since: Option<Since>,
+    /// The recoveries that ran at the time of the mistake. The messages that they skip were done by then.
+    pub done_recoveries: BTreeSet<u64>,
     /// Whether the rewound backlog may exceed a quota.
     pub ignores_quota: bool,
     /// The recovery that it replaces, which goes on if this one moves nothing.
