@@ -1,6 +1,5 @@
 //! Tests of the broker's part in a recovery: what it remembers, what it holds back during a pause, and releases from quarantine.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use weir_filter::control::{Control, Pause, subscriber};

@@ -70,7 +70,7 @@ impl Script {
     }
 
     fn pause(&self) {
-        self.control(Some(Pause { by: "ops".to_owned(), since: 0, ends: Default::default() }), None);
+        self.control(Some(Pause { by: "ops".to_owned(), since: 0 }), None);
     }
 
     /// Starts a recovery whose cursor has been moved. The argument shares what the gateway sees of it.
