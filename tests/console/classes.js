@@ -53,8 +53,11 @@ export async function changeClass() {
     await field("minutes").fill("6");
     await button("Save configuration").click();
     await confirm("Save");
-    await see('"minutes": 5', region("Previous configuration"));
-    await button("Roll back").click();
+    await see('"minutes": 5', region("Previous configurations"));
+    await rest("PUT", `${PATH}/config`, { minutes: 8 });
+    await see('"minutes": 6', region("Previous configurations"));
+    await button("Restore").first().click();
+    await see('"minutes": 5', dialog);
     await confirm("Roll back");
     await region("Rolled back").waitFor();
     assert.equal(await minutes(), 5);

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form, accepting, salted};
 use weir_tests::pulsar::{Connection, Fields, entry, kind};
 use weir_tests::security::setting;
@@ -31,6 +31,53 @@ fn rollback_to_a_version_is_safe_to_repeat() {
         assert!(run(&weir, &format!("{command} --to {third}")).unwrap_err().contains("no such version"));
         assert!(run(&weir, command).unwrap().contains(first));
     }
+}
+
+#[test]
+fn rollbacks_of_a_configuration_go_back_through_its_history() {
+    const PATH: &str = "/weir/v1/extensions/demo.A";
+    let weir = Home::new().start();
+    let file = weir.home().directory().join("a.wasm");
+    fs::write(&file, accepting("demo.A")).unwrap();
+    run(&weir, &format!("extension register {} --config {{\"limit\":1}}", file.display())).unwrap();
+    let configure = |limits: &[u64]| {
+        for limit in limits {
+            let _ = weir
+                .call("PUT", &format!("{PATH}/config"), json!({ "limit": limit }).to_string().as_bytes())
+                .ok();
+        }
+    };
+    let history = || weir.get(PATH)["config-history"].as_array().unwrap().clone();
+    let roll_back = |options: &str, limit: u64| {
+        let output = run(&weir, &format!("extension rollback demo.A --config{options}")).unwrap();
+        let config = json!({ "limit": limit });
+        assert!(output.contains(&config.to_string()), "{output}");
+        assert_eq!(weir.get(PATH)["config"], config);
+        output
+    };
+
+    configure(&[2, 3]);
+    let first = history().pop().unwrap();
+    let label = &first["sha256"].as_str().unwrap()[..8];
+    assert!(run(&weir, "extension show demo.A").unwrap().contains(label));
+    roll_back("", 2);
+    roll_back("", 1);
+    let error = run(&weir, "extension rollback demo.A --config").unwrap_err();
+    assert!(error.contains("no previous configuration") && error.contains(label), "{error}");
+    assert!(roll_back(&format!(" --to {label}"), 1).contains("nothing changed"));
+    let error = run(&weir, "extension rollback demo.A --config --to 00000000").unwrap_err();
+    assert!(error.contains("no such version") && error.contains(label), "{error}");
+
+    // Neither these mistakes nor the earlier ones return.
+    configure(&[4, 5, 1]);
+    assert!(roll_back("", 1).contains("nothing changed"));
+    configure(&[6, 7]);
+    let limits = Vec::from_iter(history().iter().map(|replaced| replaced["config"]["limit"].clone()));
+    assert_eq!(limits, [6, 1]);
+    roll_back(&format!(" --to {label}"), 1);
+
+    configure(&Vec::from_iter(10..22));
+    assert_eq!(history().len(), 10);
 }
 
 #[test]

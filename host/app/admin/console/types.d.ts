@@ -139,8 +139,7 @@ interface Extension extends Artifact {
   config?: unknown;
   "config-set-by"?: string | null;
   revision?: string;
-  "previous-config"?: unknown;
-  "config-is-rolled-back"?: boolean;
+  "config-history"?: ReplacedConfig[];
   "overridden-by"?: { user: string; lister: boolean; config: unknown }[];
   "refers-to"?: string | null;
   "deadline-micros"?: number | null;
@@ -235,6 +234,13 @@ interface Rewind extends Record<"topic" | "subscription" | "position", string> {
   note: string | null;
   doubt: string | null;
   problem: string | null;
+}
+
+interface ReplacedConfig {
+  sha256: string;
+  config: unknown;
+  until: number;
+  state: "undone" | "active" | "earlier";
 }
 
 interface Rollback {

@@ -91,7 +91,7 @@ pub(super) enum Extension {
     /// Roll back to the previous version, and print the commands that recover rejected messages. Uploading the current
     /// version again then needs --force, unless the class's configuration, limits or grants have changed.
     #[command(
-        after_help = "Examples:\n  weir extension rollback demo.LateFlights --rewind\n  weir extension rollback demo.LateFlights --to 1.2.0+3fa9c1d2\n  weir extension rollback demo.LateFlights --config --rewind"
+        after_help = "Examples:\n  weir extension rollback demo.LateFlights --rewind\n  weir extension rollback demo.LateFlights --to 1.2.0+3fa9c1d2\n  weir extension rollback demo.LateFlights --config --rewind\n  weir extension rollback demo.LateFlights --config --to 5d41402a"
     )]
     Rollback {
         /// Class name.
@@ -105,11 +105,13 @@ pub(super) enum Extension {
         /// automatic rollback has paused.
         #[arg(long, conflicts_with_all = ["force", "to", "rewind"])]
         accept: bool,
-        /// Restore this version from weir extension show, and discard the later ones. Safe to repeat.
+        /// Restore this version from weir extension show, and discard the later ones. With --config, restore this
+        /// configuration. Safe to repeat.
         #[arg(long, value_name = "VERSION")]
         to: Option<String>,
-        /// Restore the previous configuration of the class instead, and keep its version. Safe to repeat.
-        #[arg(long, conflicts_with_all = ["accept", "force", "to"])]
+        /// Restore the previous configuration of the class instead, and keep its version. Without --to, a repetition goes
+        /// further back.
+        #[arg(long, conflicts_with_all = ["accept", "force"])]
         config: bool,
         #[command(flatten)]
         recover: Recover,
@@ -182,8 +184,8 @@ impl Extension {
             Self::Push { file, reference } => artifact::push(&file, &reference, global.output).await,
             Self::Register(register) => register.run(global).await,
             Self::Rollback { class, accept: true, .. } => accept_rollback(global, &class).await,
-            Self::Rollback { class, config: true, recover, .. } => {
-                roll_back_config(global, &class, recover).await
+            Self::Rollback { class, config: true, to, recover, .. } => {
+                roll_back_config(global, &class, to.as_deref(), recover).await
             }
             Self::Rollback { class, force, to, recover, .. } => {
                 roll_back(global, &class, to.as_deref(), force, recover).await
@@ -347,15 +349,37 @@ async fn roll_back(
     recover.report(global, &rollback)
 }
 
-async fn roll_back_config(global: &GlobalOptions, class: &str, recover: Recover) -> anyhow::Result<()> {
-    let rollback = recover.admin(global)?.roll_back_extension_config(class).await?;
-    let outcome = match rollback.recovery.unchanged {
-        true => {
-            format!("the configuration of {class} has already been rolled back or reverted; nothing changed")
-        }
-        false => format!("rolled back {class} to its previous configuration"),
+async fn roll_back_config(
+    global: &GlobalOptions,
+    class: &str,
+    to: Option<&str>,
+    recover: Recover,
+) -> anyhow::Result<()> {
+    let admin = recover.admin(global)?;
+    let rollback = match to {
+        Some(to) => admin.roll_back_extension_config_to(class, to).await?,
+        None => admin.roll_back_extension_config(class).await?,
     };
-    confirm(global.output, &outcome)?;
+    let active = match &rollback.restored.restored_config {
+        Some(restored) => format!(
+            "the configuration {}: {}",
+            build_label("", &restored.sha256),
+            show::config_text(&restored.config)
+        ),
+        None => "its previous configuration".to_owned(),
+    };
+    if !rollback.recovery.unchanged {
+        confirm(global.output, &format!("rolled back {class} to {active}"))?;
+    } else {
+        confirm(global.output, &format!("nothing changed, because {class} already has {active}"))?;
+        if to.is_none() {
+            let show = ShellCommand::new("weir extension show").arg(class);
+            let advice = format!(
+                "the later ones were undone when it became active again; if it is wrong, add --to with another one from `{show}`"
+            );
+            confirm(global.output, &advice)?;
+        }
+    }
     recover.report(global, &rollback)
 }
 

@@ -12,7 +12,7 @@
 //! | `survey` | Finds those subscriptions and their backlogs |
 //! | `checkpoint` | Stores a survey with a commit, and finds it again. Also records rewinds |
 //! | `observed` | What consumers have done, on any instance |
-//! | `previous_config` | The configuration that a rollback restores |
+//! | `previous_config` | The configurations that a rollback can restore |
 //! | `stored` | What a partition still stores |
 //! | `doubts` | Lists whatever keeps weir from knowing that the messages return |
 //!
@@ -68,7 +68,7 @@ pub use checkpoint::RewindRecord;
 pub use doubts::RewindCheck;
 pub use hazards::check_full_rewind;
 pub use observed::store_observations;
-pub use previous_config::PreviousConfig;
+pub use previous_config::{ConfigHistory, PreviousConfig};
 pub use progress::{LocalRecoveries, Progress};
 pub use release::release;
 pub use reports::save_acknowledgements;

@@ -41,12 +41,25 @@ impl Admin {
         self.restore(&["bindings"], &query, to.map(|number| number.to_string()).as_deref()).await
     }
 
-    /// Restores the previous configuration of a class, and keeps its version. The call is safe to repeat.
+    /// Restores the previous configuration of a class, and keeps its version. A repetition goes further back.
     ///
     /// # Errors
     /// 409 if no previous configuration is stored, and 422 if the active version rejects it. See [`AdminError`].
     pub async fn roll_back_extension_config(&self, class: &str) -> Result<Rollback<RolledBack>, AdminError> {
         self.restore(&["extensions", class], &[("config", "true")], None).await
+    }
+
+    /// Restores the earlier configuration of a class that has this SHA-256, of which eight digits suffice. The field
+    /// `config-history` of the [extension](Self::extension) lists them. The call is safe to repeat.
+    ///
+    /// # Errors
+    /// 422 if no such configuration is retained, or the active version rejects it. See [`AdminError`].
+    pub async fn roll_back_extension_config_to(
+        &self,
+        class: &str,
+        to: &str,
+    ) -> Result<Rollback<RolledBack>, AdminError> {
+        self.restore(&["extensions", class], &[("config", "true")], Some(to)).await
     }
 
     /// Runs one of the rewinds that a rollback has returned, and checks that

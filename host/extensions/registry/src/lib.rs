@@ -90,6 +90,7 @@ pub use persistence::journal::Rest;
 pub use reference::Reference;
 pub use registry::Registry;
 pub use requests::{ClassRequests, Edits, Received};
+pub use retained::find_version;
 pub use retry::{Patience, retry};
 pub use schema::{MAX_CONFIG_BYTES, check_config_limits};
 pub use shared::{SharedExtensions, TrialOutcomes};

@@ -7,7 +7,10 @@ const MIN_DIGITS: usize = 8;
 
 /// Returns the index of the one version that `wanted` names: by its label, its declared version or its SHA-256.
 /// `versions` has the last two of each.
-pub(crate) fn find_version(versions: &[(&str, &str)], wanted: &str) -> Result<usize, String> {
+///
+/// # Errors
+/// Says that none or several have that name, and lists the labels.
+pub fn find_version(versions: &[(&str, &str)], wanted: &str) -> Result<usize, String> {
     let labels = Vec::from_iter(versions.iter().map(|(version, sha256)| build_label(version, sha256)));
     let is_named = |index: &usize| {
         let (version, sha256) = versions[*index];

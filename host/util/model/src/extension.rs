@@ -166,6 +166,21 @@ pub struct RolledBack {
     pub from_version: String,
     /// Whether the previous version's configuration was restored with it.
     pub configuration_too: bool,
+    /// After a rollback of the configuration alone, the one that is now active.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_config: Option<RestoredConfig>,
+}
+
+/// A class configuration after its rollback.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct RestoredConfig {
+    /// The configuration, which is `{}` if the class has none.
+    pub config: Value,
+    /// Its SHA-256 in hex, which names it in a rollback.
+    pub sha256: String,
 }
 
 /// A file in the plugin directory that is not active.

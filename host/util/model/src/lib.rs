@@ -41,7 +41,8 @@ pub use diagnosis::{
 };
 pub use error::{ERROR_CODE_HEADER, ErrorCode, Problem, Refusal};
 pub use extension::{
-    Extension, ExtensionStatus, LogLine, MissingClass, RefusedFile, Registered, RolledBack, build_label,
+    Extension, ExtensionStatus, LogLine, MissingClass, RefusedFile, Registered, RestoredConfig, RolledBack,
+    build_label,
 };
 pub use gateway::{
     GatewayBroker, GatewayInit, GatewayInstance, GatewayStatus, GatewaySubscription, IndexedNamespace,

@@ -96,7 +96,10 @@ fn class_configuration_is_shown_and_can_be_undone_after_a_restart() {
     let weir = weir.stop().0.start();
     assert!(run(&weir, "extension show weir.Cel").unwrap().contains("region=='eu'"));
     assert!(run(&weir, "extension rollback weir.Cel --config").unwrap().contains("rolled back"));
-    let repeated = run(&weir, "extension rollback weir.Cel --config --rewind").unwrap();
+    let restored = weir.get("/weir/v1/extensions/weir.Cel")["config-history"][0]["sha256"].take();
+    let restored = restored.as_str().unwrap();
+    let repeated =
+        run(&weir, &format!("extension rollback weir.Cel --config --to {restored} --rewind")).unwrap();
     assert!(repeated.contains("nothing changed") && repeated.contains("gets 1 message back"), "{repeated}");
     let mut client = Driver::start(Client::Python, &weir.service_url());
     client.subscribe("t", "s", "");

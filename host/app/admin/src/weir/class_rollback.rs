@@ -1,11 +1,13 @@
 //! The route that rolls back the version or the configuration of a class.
 
 use axum::Json;
+use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_model::{Recovery, Rollback, RolledBack, timestamp};
+use serde_json::json;
+use weir_model::{Recovery, RestoredConfig, Rollback, RolledBack, timestamp};
 use weir_plan::audit::{ACCEPTANCE, digest};
-use weir_plan::recovery::{PreviousConfig, Subject, Undone};
+use weir_plan::recovery::{ConfigHistory, PreviousConfig, Subject, Undone};
 use weir_registry::{ClassChange, ClassRequests as _, Edits, RollbackError};
 use weir_text::ShellCommand;
 use weir_types::ClassName;
@@ -25,9 +27,10 @@ pub(super) struct RollbackParams {
     force: bool,
     /// Accepts an automatic rollback instead, and goes no further back.
     accept: bool,
-    /// The retained version to restore: its label, declared version or SHA-256. If it is active, nothing changes.
+    /// The retained version to restore: its label, declared version or SHA-256. With `config`, the SHA-256 of an earlier
+    /// configuration. If it is active, nothing changes.
     to: Option<String>,
-    /// Restores the previous class configuration instead, and keeps the version. If that is active, nothing changes.
+    /// Restores the previous class configuration instead, and keeps the version. Without `to`, a repetition goes further back.
     config: bool,
     /// The revision that the extension must have.
     expect: Option<String>,
@@ -48,14 +51,14 @@ pub(super) async fn rollback(
     if accept && recover {
         return Err(ApiError::bad_request("accept and recover are mutually exclusive"));
     }
-    if config && (accept || force || to.is_some()) {
-        return Err(ApiError::bad_request("config cannot be combined with accept, force or to"));
+    if config && (accept || force) {
+        return Err(ApiError::bad_request("config cannot be combined with accept or force"));
     }
     refuse_upload_of_a_group(&access, &class)?;
     let request =
         ClassRequest { intent: Intent::Rollback, ..ClassRequest::new("extension.rollback", &class, expect) };
     if config {
-        return roll_back_config(&access, class, request, recover).await;
+        return roll_back_config(&access, class, to.as_deref(), request, recover).await;
     }
     let subject = Subject::Class(class.clone());
     access.admin.refresh().await?;
@@ -110,27 +113,44 @@ fn refuse_upload_of_a_group(access: &Access, class: &ClassName) -> ApiResult<()>
     )))
 }
 
+/// Returns the configuration with this name, or else the previous one.
+fn choose_config(class: &ClassName, history: &ConfigHistory, to: Option<&str>) -> ApiResult<PreviousConfig> {
+    if let Some(wanted) = to {
+        return history.find(wanted).map_err(|reason| {
+            let reason = format!("cannot roll back {class} to the configuration {wanted}: {reason}");
+            ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, reason)
+        });
+    }
+    if let Some(previous) = history.previous() {
+        return Ok(previous.clone());
+    }
+    let advice = if history.active_index().is_some() {
+        let rollback = ShellCommand::new("weir extension rollback").arg(class).flags("--config");
+        let repeat = rollback.option("--to", history.active_label()).flags("--rewind");
+        format!("to return the messages that were missed before its last rollback, run `{repeat}`")
+    } else {
+        let configure = ShellCommand::new("weir extension configure").arg(class).arg("{…}");
+        format!("set the right one with `{configure}`, and rewind by hand")
+    };
+    Err(ApiError::conflict(format!("{class} has no previous configuration; {advice}")))
+}
+
 async fn roll_back_config(
     access: &Access,
     class: ClassName,
+    to: Option<&str>,
     request: ClassRequest,
     recover: bool,
 ) -> RollbackResponse<RolledBack> {
     let admin = &access.admin;
     admin.refresh().await?;
     let info = admin.extensions.info(&class).ok_or_else(|| RollbackError::Missing(class.clone()))?;
-    let (instance, name) = (admin.instance(), class.clone());
-    let previous = blocking(admin, move |_| PreviousConfig::of(&instance, &name)).await?;
-    let previous = previous
-        .map_err(|error| ApiError::internal(format!("cannot read the previous configuration: {error}")))?;
-    let previous = previous.ok_or_else(|| {
-        let configure = ShellCommand::new("weir extension configure").arg(&class).arg("{…}");
-        ApiError::conflict(format!(
-            "{class} has no previous configuration; set the right one with `{configure}`, and rewind by hand"
-        ))
-    })?;
-    let previous = previous.rollback_target(info.config.as_ref());
-    let is_unchanged = previous.config == info.config;
+    let (instance, name, active) = (admin.instance(), class.clone(), info.config);
+    let history = blocking(admin, move |_| ConfigHistory::of(&instance, &name, active.as_ref())).await?;
+    let history = history
+        .map_err(|error| ApiError::internal(format!("cannot read the earlier configurations: {error}")))?;
+    let previous = choose_config(&class, &history, to)?;
+    let is_unchanged = history.is_active(&previous);
     let undone = Undone {
         subject: Subject::Config(class.clone()),
         restored: previous.version(),
@@ -138,13 +158,21 @@ async fn roll_back_config(
         state: admin.bindings.draft(None),
         is_removal: false,
     };
+    let mut restored_config = RestoredConfig::default();
+    restored_config.config = previous.config.clone().unwrap_or_else(|| json!({}));
+    restored_config.sha256 = previous.version();
+    let (configured, version) = (class.clone(), previous.version());
     let sha256 = digest(previous.config.as_ref(), None);
     let describe = move |_: &ClassChange| (sha256.clone(), Some("to the previous configuration".to_owned()));
     let restore = move |extensions: &Edits<'_>| match is_unchanged {
         true => Ok(()),
-        false => extensions.restore_config(&class, previous.config.clone()),
+        false => extensions.restore_config(&configured, previous.config.clone()),
     };
     let changed = change_class(access, request, describe, restore).await?;
+    if !is_unchanged {
+        let instance = admin.instance();
+        blocking(admin, move |_| ConfigHistory::record_rollback(&instance, &class, &version)).await?;
+    }
     let restored = RolledBack {
         class: info.summary.class,
         from_sha256: info.summary.sha256.clone(),
@@ -152,6 +180,7 @@ async fn roll_back_config(
         sha256: info.summary.sha256,
         version: info.summary.version,
         configuration_too: true,
+        restored_config: Some(restored_config),
     };
     Ok(with_recovery(access, changed.map(|()| restored), undone, is_unchanged, recover)
         .await?

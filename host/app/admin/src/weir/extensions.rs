@@ -14,7 +14,7 @@ use tracing::warn;
 use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered};
 use weir_plan::audit::{digest, of_class};
 use weir_plan::class_uses::{ClassUses, OwnConfig};
-use weir_plan::recovery::PreviousConfig;
+use weir_plan::recovery::ConfigHistory;
 use weir_registry::{ClassChange, ClassRequests as _, Edits, ExtensionInfo, RejectedFile, Upload};
 use weir_state::Needed;
 use weir_types::{ClassName, Key, Scope};
@@ -107,15 +107,64 @@ struct Details {
     /// The value of `expect` with which a configuration, a promotion, a removal or a rollback applies only to this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<String>,
-    /// The class configuration before this one.
+    /// The class configuration that the last change has replaced, unless that is active again.
     #[serde(skip_serializing_if = "Option::is_none")]
     previous_config: Option<Value>,
-    /// Set if the configuration has a predecessor: false if a rollback would restore that, and true if it has been undone.
+    /// Set if the configuration has a predecessor: true if the last change has been undone, by a rollback or by hand.
     #[serde(skip_serializing_if = "Option::is_none")]
     config_is_rolled_back: Option<bool>,
+    /// The class configurations that changes have replaced, newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    config_history: Vec<ReplacedConfig>,
     /// The first of the uses that have a configuration of their own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     overridden_by: Vec<OwnConfig>,
+}
+
+impl Details {
+    fn add_history(&mut self, history: &ConfigHistory) {
+        for (index, replaced) in history.configs().iter().enumerate() {
+            let state = match history.active_index() {
+                Some(active) if index < active => ConfigState::Undone,
+                Some(active) if index == active => ConfigState::Active,
+                _ => ConfigState::Earlier,
+            };
+            let config = replaced.config.clone().unwrap_or_else(|| json!({}));
+            self.config_history.push(ReplacedConfig {
+                sha256: replaced.version(),
+                config,
+                until: replaced.until,
+                state,
+            });
+        }
+        if let Some(last) = self.config_history.first() {
+            self.config_is_rolled_back = Some(history.active_index().is_some());
+            self.previous_config = (last.state != ConfigState::Active).then(|| last.config.clone());
+        }
+    }
+}
+
+/// A class configuration that a change has replaced.
+#[derive(Serialize, JsonSchema)]
+struct ReplacedConfig {
+    /// The value of `to` with which a rollback restores it. Its first eight digits suffice.
+    sha256: String,
+    config: Value,
+    /// When it was replaced, in milliseconds since the Unix epoch.
+    until: u64,
+    state: ConfigState,
+}
+
+/// How a replaced configuration relates to the active one.
+#[derive(PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+enum ConfigState {
+    /// It came after the active one, so a rollback restores it only with `to`.
+    Undone,
+    /// It is active again.
+    Active,
+    /// It came before the active one.
+    Earlier,
 }
 
 /// Returns what the caller may see of an extension. The errors and statistics of an installed class can quote any
@@ -242,12 +291,9 @@ async fn show(
             details.overridden_by =
                 blocking(&admin, move |_| ClassUses::of(&instance, &name).overrides).await?;
             details.overridden_by.truncate(MAX_OVERRIDES);
-            let previous = read_previous_config(&admin, class).await;
-            let or_empty = |config: Option<Value>| config.unwrap_or_else(|| json!({}));
-            let target = previous.clone().map(|it| it.rollback_target(info.config.as_ref()));
-            details.config_is_rolled_back = target.map(|it| it.config == info.config);
-            details.previous_config =
-                previous.map(|it| or_empty(it.config)).filter(|it| *it != or_empty(info.config.clone()));
+            if let Some(history) = read_config_history(&admin, class, info.config.clone()).await {
+                details.add_history(&history);
+            }
         }
     }
     Ok(Json(view))
@@ -259,13 +305,16 @@ pub(crate) fn key_of(class: ClassName, group: Option<String>) -> Key {
 }
 
 /// Returns `None` also if the store does not answer, because the status of a class must not depend on it.
-async fn read_previous_config(admin: &Shared, class: ClassName) -> Option<PreviousConfig> {
+async fn read_config_history(
+    admin: &Shared,
+    class: ClassName,
+    active: Option<Value>,
+) -> Option<ConfigHistory> {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let instance = admin.instance();
-    let read =
-        tokio::time::timeout(TIMEOUT, blocking(admin, move |_| PreviousConfig::of(&instance, &class))).await;
-    let Ok(Ok(Ok(previous))) = read else { return None };
-    previous
+    let read = blocking(admin, move |_| ConfigHistory::of(&instance, &class, active.as_ref()));
+    let Ok(Ok(Ok(history))) = tokio::time::timeout(TIMEOUT, read).await else { return None };
+    Some(history)
 }
 
 /// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was

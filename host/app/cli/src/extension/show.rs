@@ -61,14 +61,29 @@ fn identity(extension: &Extension, details: &Value) -> Vec<Row> {
     ]
 }
 
+/// Returns a configuration as one line, which is shortened if it is long.
+pub(super) fn config_text(config: &Value) -> String {
+    output::shorten(&config.to_string(), MAX_CONFIG_CHARS)
+}
+
+fn replaced_config(replaced: &Value) -> Row {
+    let name = match text(&replaced["state"]) {
+        "undone" => "undone configuration",
+        "active" => "restored configuration",
+        _ => "previous configuration",
+    };
+    let until = replaced["until"].as_u64().map_or_else(|| "-".to_owned(), format_time);
+    let label = build_label("", text(&replaced["sha256"]));
+    (name, format!("{label}, replaced at {until}: {}", config_text(&replaced["config"])))
+}
+
 fn settings(details: &Value) -> Vec<Row> {
-    let shown = |config: &Value| output::shorten(&config.to_string(), MAX_CONFIG_CHARS);
     let config = match (details.get("config"), details["config-set-by"].as_str()) {
         (None, _) => String::new(),
         (Some(Value::Null), None) => "none (defaults to {})".to_owned(),
         (Some(Value::Null), Some(by)) => format!("hidden (set by {by})"),
-        (Some(config), Some(by)) => format!("{} (set by {by})", shown(config)),
-        (Some(config), None) => shown(config),
+        (Some(config), Some(by)) => format!("{} (set by {by})", config_text(config)),
+        (Some(config), None) => config_text(config),
     };
     let names = |key: &str| items(&details[key]).iter().map(text).collect::<Vec<_>>().join(", ");
     let limits = join([
@@ -76,15 +91,11 @@ fn settings(details: &Value) -> Vec<Row> {
         positive(&details["memory-limit"]).map(|bytes| format!("{} per instance", format_size(bytes))),
     ]);
     let overrides = items(&details["overridden-by"]).iter();
-    let overrides =
-        overrides.map(|it| ("overridden", format!("by {}: {}", text(&it["user"]), shown(&it["config"]))));
-    let rest = [
-        ("previous configuration", details.get("previous-config").map(shown).unwrap_or_default()),
-        ("reads", names("reads")),
-        ("limits", limits),
-        ("grants", names("grants")),
-    ];
-    [("configuration", config)].into_iter().chain(overrides).chain(rest).collect()
+    let overrides = overrides
+        .map(|it| ("overridden", format!("by {}: {}", text(&it["user"]), config_text(&it["config"]))));
+    let rest = [("reads", names("reads")), ("limits", limits), ("grants", names("grants"))];
+    let history = items(&details["config-history"]).iter().map(replaced_config);
+    [("configuration", config)].into_iter().chain(overrides).chain(history).chain(rest).collect()
 }
 
 fn usage(counts: &Value) -> Vec<Row> {

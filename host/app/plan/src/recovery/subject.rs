@@ -70,7 +70,10 @@ impl Subject {
             Self::Class(class) => {
                 ShellCommand::new("weir extension rollback").arg(class).option("--to", version)
             }
-            Self::Config(class) => ShellCommand::new("weir extension rollback").arg(class).flags("--config"),
+            Self::Config(class) => ShellCommand::new("weir extension rollback")
+                .arg(class)
+                .flags("--config")
+                .option("--to", version),
             Self::Table(name) => ShellCommand::new("weir table rollback").arg(name).option("--to", version),
         };
         Some(command.flags("--rewind"))

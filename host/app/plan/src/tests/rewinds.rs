@@ -11,7 +11,7 @@ use weir_types::{ClassName, Position, SeekTo};
 
 use super::fake_cluster::{GROUP_BACKLOG_TIME, name};
 use super::{Site, TOPIC, assert_mentions, binding, bound, cel, mask, with};
-use crate::recovery::{self, PreviousConfig, RewindCheck, RewindRecord, Subject, Undone};
+use crate::recovery::{self, ConfigHistory, PreviousConfig, RewindCheck, RewindRecord, Subject, Undone};
 
 type Event = fn(&mut Site);
 
@@ -83,8 +83,7 @@ impl Site {
 
     fn previous_config(&self) -> Option<PreviousConfig> {
         let active = self.instance().extensions.info(&cel_class()).unwrap().config;
-        let previous = PreviousConfig::of(self.instance(), &cel_class()).unwrap();
-        previous.map(|previous| previous.rollback_target(active.as_ref()))
+        ConfigHistory::of(self.instance(), &cel_class(), active.as_ref()).unwrap().previous().cloned()
     }
 }
 
@@ -300,13 +299,15 @@ fn rocketmq_group_is_reset_to_before_its_oldest_unconsumed_message() {
 }
 
 #[test]
-fn rollback_of_a_configuration_restores_the_previous_one_unless_that_was_just_set_again() {
+fn rollback_of_a_configuration_restores_the_previous_one_unless_an_earlier_one_was_set_again() {
     for (history, expected) in [
         (&[][..], None),
         (&["1 == 1"], Some(None)),
         (&["1 == 1", "2 == 2"], Some(Some("1 == 1"))),
         (&["1 == 1", "2 == 2", "3 == 3"], Some(Some("2 == 2"))),
         (&["1 == 1", "2 == 2", "1 == 1"], Some(Some("1 == 1"))),
+        (&["1 == 1", "2 == 2", "3 == 3", "1 == 1"], Some(Some("1 == 1"))),
+        (&["1 == 1", "2 == 2", "1 == 1", "2 == 2"], Some(Some("1 == 1"))),
     ] {
         let site = Site::new();
         history.iter().for_each(|expression| site.configure(expression));

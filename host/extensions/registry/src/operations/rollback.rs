@@ -95,6 +95,7 @@ fn unchanged(class: &ClassName, active: &VersionRecord) -> RolledBack {
         from_sha256: active.checksums.sha256.clone(),
         from_version: active.version.clone(),
         configuration_too: false,
+        restored_config: None,
     }
 }
 
@@ -115,6 +116,7 @@ pub(crate) fn accept(
         from_sha256: failed.map_or(&active.checksums, |failed| &failed.checksums).sha256.clone(),
         from_version: failed.map_or(&active.version, |failed| &failed.version).clone(),
         configuration_too: substitution.unchosen.has_config(),
+        restored_config: None,
     };
     entry.registration.substitution = None;
     entry.registration.own_uses = None;
@@ -164,6 +166,7 @@ pub(crate) fn roll_back_to(
         from_sha256: rolled_back_record.checksums.sha256.clone(),
         from_version: rolled_back_record.version.clone(),
         configuration_too: restored.is_some(),
+        restored_config: None,
     };
     let older = previous.iter().filter(|previous| previous.checksums.sha256 != outcome.sha256);
     let mut others = rolled_back.clone();

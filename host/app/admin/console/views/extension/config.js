@@ -3,11 +3,12 @@
 import { call, classPath, get, isInvalid, sendJson } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { keepDraft, keptForm, takeDraft } from "../../lib/draft.js";
+import { time } from "../../lib/format.js";
 import { isSameJson } from "../../lib/json.js";
 import { go } from "../../lib/links.js";
 import { isViewer, lacksToken } from "../../lib/session.js";
 import { configSummary } from "../../ui/chain.js";
-import { card, draftNotice, facts, failure, needsToken, notice, padded } from "../../ui/content.js";
+import { badge, card, draftNotice, facts, failure, needsToken, notice, padded } from "../../ui/content.js";
 import { actionForm, button, submit } from "../../ui/controls.js";
 import { confirm, dialog } from "../../ui/dialogs.js";
 import { TIMEOUT_SECONDS, noPreview, pendingPreview, previewFindings } from "../../ui/effects.js";
@@ -99,26 +100,28 @@ async function reset(name) {
   });
 }
 
-/** @param {Extension} extension */
-const restore = ({ class: name, revision }, recover = false) =>
-  call("POST", `${classPath(name)}/rollback`, { config: true, expect: revision, recover }).catch(
+/** @param {Extension} extension
+ * @param {ReplacedConfig} replaced */
+const restore = ({ class: name, revision }, { sha256 }, recover = false) =>
+  call("POST", `${classPath(name)}/rollback`, { config: true, to: sha256, expect: revision, recover }).catch(
     explainStale("extension"),
   );
 
-/** @param {Extension} extension */
-function rollBack(extension) {
+/** @param {Extension} extension
+ * @param {ReplacedConfig} replaced */
+function rollBack(extension, replaced) {
   const recover = recoveryChoice(isStep(extension));
   const body = [
     h("p", "", "It applies at once, and the version stays."),
-    facts({ Active: configBlock(extension.config), Afterwards: configBlock(extension["previous-config"]) }),
+    facts({ Active: configBlock(extension.config), Afterwards: configBlock(replaced.config) }),
     overrides(extension),
-    pendingPreview(previewConfig(extension.class, extension["previous-config"] ?? {})),
+    pendingPreview(previewConfig(extension.class, replaced.config)),
     recover.node,
   ];
   confirm(
     { title: `Roll back the configuration of ${extension.class}?`, body, label: "Roll back" },
     async () => {
-      rolledBack = await restore(extension, recover.read());
+      rolledBack = await restore(extension, replaced, recover.read());
       go(location.hash);
       return "Configuration rolled back";
     },
@@ -132,19 +135,30 @@ let rolledBack;
 /** @param {Extension} extension
  * @param {RecoveryPanel} panel */
 function previousCard(extension, panel) {
-  const isUndone = extension["config-is-rolled-back"];
-  if (isUndone === undefined) return null;
-  return isUndone
-    ? card(
-        "Previous configuration",
-        panel.showAgain(() => restore(extension)),
-        padded("The last change has been undone."),
-      )
-    : card(
-        "Previous configuration",
-        button("Roll back", () => rollBack(extension), { style: "small" }),
-        padded(configBlock(extension["previous-config"])),
-      );
+  const history = extension["config-history"] ?? [];
+  if (!history.length) return null;
+  const active = history.find(({ state }) => state === "active");
+  const previous = history.find(({ state }) => state === "earlier");
+  const block = (/** @type {ReplacedConfig} */ replaced) => [
+    h(
+      "div",
+      "row",
+      `${replaced.sha256.slice(0, 8)}, replaced at ${time(replaced.until)}`,
+      replaced.state === "undone" && badge("undone", "warn"),
+      button(replaced === previous ? "Roll back" : "Restore", () => rollBack(extension, replaced), {
+        style: "small",
+      }),
+    ),
+    configBlock(replaced.config),
+  ];
+  return card(
+    "Previous configurations",
+    active && panel.showAgain(() => restore(extension, active)),
+    padded(
+      active && h("p", "", "The last change has been undone."),
+      history.filter((replaced) => replaced !== active).flatMap(block),
+    ),
+  );
 }
 
 /** @param {Page} page
