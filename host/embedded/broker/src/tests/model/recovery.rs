@@ -211,11 +211,19 @@ impl Incident {
                 world.handles.retain(|handle| handle.owner != which);
                 step
             }
+            // Nothing is remembered of a subscription that has lost its filter before it has read a message with it.
+            Step::Bind(None) if !world.topic.subscription("s").unwrap().state.lock().is_filtered() => {
+                Step::Read
+            }
             _ => step,
         }
     }
 
     async fn apply(mut self, event: Event) -> Self {
+        if matches!(event, Event::CleanRestart | Event::Step(Step::Replace(..) | Step::Reconnect(_))) {
+            // A client that has not sent its acknowledgement gets the message again, unless a filter now rejects it.
+            self.world.intended = &self.world.intended & &self.acknowledged();
+        }
         match event {
             Event::Step(step) => {
                 let step = if self.is_healthy { self.make_healthy(step) } else { step };
