@@ -15,8 +15,7 @@ use super::output::{self, Format};
 use super::preview;
 
 const STAY_ACKNOWLEDGED: &str = "Rejected messages stay acknowledged. These commands return them.";
-const FORGOTTEN: &str =
-    "Any message whose acknowledgement weir has forgotten, as after a crash, arrives twice.";
+const FORGOTTEN: &str = "A message arrives twice if weir has no record of its acknowledgement, as after a crash or an earlier recovery.";
 const CUMULATIVE: &str = "If a consumer acknowledges cumulatively, keep it stopped while you run its command. Otherwise \
                           it can drop the messages as duplicates.";
 
@@ -47,6 +46,11 @@ impl Recover {
                 output::paragraph(STAY_ACKNOWLEDGED);
                 if let Some(obstacle) = obstacle {
                     output::line(&format!("Nothing was rewound, because {obstacle}."));
+                }
+                if recovery.may_reveal {
+                    output::line(
+                        "If a transform was wrong, omit --missed-since, so that the changed messages arrive again too.",
+                    );
                 }
             }
             print_rewinds(&recovery.rewinds);
@@ -106,17 +110,19 @@ fn obstacle(recovery: &Recovery) -> Option<&'static str> {
         ),
         (false, true) => Some(
             "an instance has not confirmed the rollback, and could reject the messages again; wait until `weir gateway \
-             status` shows that it has, or run `weir gateway forget NAME` if it has stopped, and then repeat the rollback \
-             with --rewind and with --to for the version that it has restored",
+             status` shows that it has, or run `weir gateway forget NAME` if it has stopped, and then run the commands",
         ),
         (false, false) => None,
     }
 }
 
 /// Prints the result of `--missed-since`. Fails afterwards if the recovery is incomplete.
-pub(super) fn report_by_hand(global: &GlobalOptions, rewind: &Rewind) -> anyhow::Result<()> {
-    output::result(global.output, rewind, |rewind| print_rewinds(std::slice::from_ref(rewind)))?;
-    left_for(rewind).map_or(Ok(()), |left| Err(anyhow::anyhow!("the recovery is incomplete: {left}")))
+pub(super) fn report_by_hand(global: &GlobalOptions, recovery: &Recovery) -> anyhow::Result<()> {
+    output::result(global.output, recovery, |recovery| {
+        print_rewinds(&recovery.rewinds);
+        preview::warn(&recovery.warnings);
+    })?;
+    what_is_left(recovery).map_or(Ok(()), |left| Err(anyhow::Error::msg(left)))
 }
 
 fn print_rewinds(rewinds: &[Rewind]) {
@@ -130,7 +136,11 @@ fn print_rewinds(rewinds: &[Rewind]) {
 fn command(Rewind { topic, subscription, position, mistake_time, .. }: &Rewind) -> ShellCommand {
     let command =
         ShellCommand::new("weir subscription rewind").arg(topic).option("--subscription", subscription);
-    let command = command.option("--to", position);
+    let command = if position.is_empty() && mistake_time.is_some() {
+        command
+    } else {
+        command.option("--to", position)
+    };
     match mistake_time {
         Some(time) => command.option(
             "--missed-since",
@@ -145,7 +155,7 @@ fn print_rewind(rewind: &Rewind) {
     let command = command(rewind);
     if rewind.rewound {
         let returning = match rewind.returning {
-            Some(0) => "has missed no message that its filters now accept".to_owned(),
+            Some(0) => "has missed no stored message that its filters now accept".to_owned(),
             Some(messages) => format!("gets {} back", output::pluralize(messages, "message", "messages")),
             None => "gets its missed messages back".to_owned(),
         };
@@ -155,7 +165,7 @@ fn print_rewind(rewind: &Rewind) {
         }
         rewind.note.iter().for_each(|note| output::line(&format!("    {note}")));
     }
-    if position.is_empty() && !rewind.rewound {
+    if position.is_empty() && !rewind.rewound && (!missing.is_empty() || rewind.mistake_time.is_none()) {
         output::line(&format!("  subscription {subscription} of {topic} cannot be rewound"));
     } else if !rewind.rewound || rewind.busy || rewind.problem.is_some() {
         output::line(&format!("  {command}"));

@@ -36,8 +36,8 @@ pub(super) enum Subscription {
         /// moves only its partition.
         #[arg(long, value_name = "POSITION", value_parser = position)]
         to: Option<String>,
-        /// Skip the messages that consumers have acknowledged since this age or time in UTC. Without --to, start at the
-        /// messages that were published then.
+        /// Skip the messages that consumers have acknowledged since this age or time in UTC. Each partition that --to does not
+        /// name starts at the messages that were published then.
         #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "force")]
         missed_since: Option<u64>,
         /// Allow a time or ID that skips unacknowledged messages. They then count as acknowledged.

@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 
-use super::model::{Rewind, SubscriptionSummary};
+use super::model::{Recovery, SubscriptionSummary};
 use super::{Admin, AdminError};
 
 const PATH: &[&str] = &["weir", "v1", "subscriptions"];
@@ -42,7 +42,8 @@ impl Admin {
     /// Returns the messages that a subscription has missed since a time, in milliseconds since the Unix epoch. It starts at
     /// `position`, which is as for a rewind, or else at the messages published since then.
     ///
-    /// The recovery is complete unless the result is `busy`, or has a `problem` or `missing` messages.
+    /// The result also has a rewind for a filtered retry topic. The recovery is complete unless it has a warning, or a
+    /// rewind is `busy`, or has a `problem` or `missing` messages.
     ///
     /// # Errors
     /// 404 if the topic or subscription does not exist. 409 if the backlog would exceed a quota. See [`AdminError`].
@@ -52,7 +53,7 @@ impl Admin {
         subscription: &str,
         since: u64,
         position: Option<&str>,
-    ) -> Result<Rewind, AdminError> {
+    ) -> Result<Recovery, AdminError> {
         let since = since.to_string();
         let mut query = vec![("topic", topic), ("subscription", subscription), ("since", &since)];
         query.extend(position.map(|position| ("position", position)));

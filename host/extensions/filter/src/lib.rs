@@ -86,7 +86,7 @@ pub use refusals::{Applicant, ConsumerRefusal, Refusals};
 pub use required::roles::{RoleRecord, Successor};
 pub use required::{Policy, RequiredName};
 pub use retry::RetryPolicy;
-pub use retry_topic::holds_copies;
+pub use retry_topic::{holds_copies, retry_topics};
 pub use rewrites::Rewrites;
 pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use spans::Spans;

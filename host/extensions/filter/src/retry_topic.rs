@@ -30,6 +30,14 @@ pub(crate) fn is_retry_topic(topic: &TopicName, subscription: &str) -> bool {
     retry_prefix(&topic.base(), subscription).is_some()
 }
 
+/// Returns the default names of a subscription's retry topic. They need not exist.
+pub fn retry_topics(topic: &TopicName, subscription: &str) -> Vec<TopicName> {
+    let base = topic.base();
+    let namespace = base.as_str().strip_suffix(base.local()).unwrap_or_default();
+    let names = [format!("{base}-{subscription}-RETRY"), format!("{namespace}{subscription}-RETRY")];
+    names.iter().filter_map(|name| TopicName::new(name).ok()).filter(|retry| *retry != base).collect()
+}
+
 /// Returns the source of a subscription's retry topic, or of a partition of that.
 pub(crate) fn retry_source(topic: &TopicName, subscription: &str) -> Option<RetrySource> {
     let base = topic.base();

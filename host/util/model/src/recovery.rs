@@ -43,7 +43,7 @@ pub struct RestoredTable {
 }
 
 /// The steps that recover the messages which an undone state has rejected. The server takes only the rewinds, and only
-/// if the request has `recover`.
+/// if the request asks it to recover.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
@@ -76,7 +76,7 @@ pub struct Rewind {
     /// Its name.
     pub subscription: String,
     /// Where to rewind it: message ids separated by commas, one for each partition that moves, or `earliest` if the
-    /// start is unknown. Empty if none of the messages is stored.
+    /// start is unknown. Empty if none of the messages is stored, or there are none yet.
     pub position: String,
     /// The earliest publish time at those positions, or 0 if it is unknown. Prefer `position`, because the clocks of
     /// producers can be wrong.

@@ -24,7 +24,7 @@ const isOpen = ({ rewound, busy, problem }) => !rewound || busy || problem !== n
 /** @param {Rewind} row */
 function stateOf(row) {
   const { position, missing, rewound, returning, problem } = row;
-  if (!position) return badge("not retained", "bad");
+  if (!position) return missing.length ? badge("not retained", "bad") : badge("no messages yet");
   if (position === "earliest") return badge("start unknown", "warn");
   if (!rewound && problem) return badge("not returned", "bad");
   if (!rewound) return missing.length ? badge("may be incomplete", "warn") : badge("retained", "good");

@@ -15,12 +15,12 @@ const POSITIONS = [
 
 /** Says what a recovery has done, and what is left to do.
  * @param {Rewind} result */
-function describe({ subscription, returning, doubt, note, problem, missing, busy }) {
+function describe({ topic, subscription, returning, doubt, note, problem, missing, busy }) {
   const amount = returning === null ? "its missed messages" : plural(returning, "message");
   const twice = doubt ? `Messages may arrive twice, because ${doubt}` : "Any that weir has forgotten arrive twice";
   const left = [problem, ...missing, busy && "its consumers held messages; stop them, and repeat this"].filter(Boolean);
   return [
-    `Subscription ${subscription} ${returning === 0 ? "has missed no message that its filters now accept" : `gets ${amount} back`}`,
+    `Subscription ${subscription} of ${shortTopic(topic)} ${returning === 0 ? "has missed no stored message that its filters now accept" : `gets ${amount} back`}`,
     returning !== 0 && twice,
     note && `Note: ${note}`,
     left.length > 0 && `The recovery is incomplete: ${left.join("; ")}`,
@@ -90,7 +90,9 @@ export function rewind(session, { topic, subscription }, proposed, mistakeTime) 
     const request = { topic, subscription, "ignore-quota": ignoreQuota.read() };
     if (isRecovery()) {
       const start = kind.value === "time" ? { since: position() } : { since: mistakeTime, position: position() };
-      return { lasting: describe(await call("POST", "subscriptions/recover", { ...request, ...start })) };
+      /** @type {Rollback} */
+      const { rewinds, warnings } = await call("POST", "subscriptions/recover", { ...request, ...start });
+      return { lasting: [...rewinds.map(describe), ...warnings.map((it) => `Warning: ${it}`)].join(". ") };
     }
     await call("POST", "subscriptions/rewind", { ...request, position: position(), force: force.read() });
     return `Subscription ${subscription} rewound${partitions() && ` in ${partitions()}`}`;

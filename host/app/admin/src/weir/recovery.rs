@@ -1,7 +1,7 @@
 //! The response to a rollback of a binding, a class or a table, with the recovery of the missed messages.
 
 use axum::Json;
-use weir_model::{Rewind, Rollback};
+use weir_model::{Recovery, Rollback};
 use weir_plan::recovery::{Undone, after_rollback};
 
 use super::change::Changed;
@@ -22,13 +22,15 @@ pub(crate) async fn with_recovery<T>(
     let mut recovery =
         after_rollback(&access.requester(), undone, restored.unconfirmed.clone(), recover).await?;
     recovery.unchanged = is_unchanged;
-    recovery.rewinds.iter_mut().for_each(|rewind| screen(access, rewind));
+    screen(access, &mut recovery);
     Ok(restored.map(|restored| Json(Rollback { restored, recovery })))
 }
 
 /// Removes what the caller may not see from the result of a recovery.
-pub(super) fn screen(access: &Access, rewind: &mut Rewind) {
-    rewind.doubt.iter_mut().chain(&mut rewind.problem).for_each(|text| access.screen(text));
+pub(super) fn screen(access: &Access, recovery: &mut Recovery) {
+    for rewind in &mut recovery.rewinds {
+        rewind.doubt.iter_mut().chain(&mut rewind.problem).for_each(|text| access.screen(text));
+    }
 }
 
 impl<T> Changed<Json<Rollback<T>>> {

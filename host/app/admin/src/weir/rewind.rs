@@ -10,7 +10,7 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_inspect::{Start, ToolError};
-use weir_model::{ErrorCode, Rewind, timestamp};
+use weir_model::{ErrorCode, Recovery, Rewind, timestamp};
 use weir_plan::Instance;
 use weir_plan::recovery::{
     MissedSince, RewindCheck, RewindRecord, check_full_rewind, describe_missing, publish_time,
@@ -59,8 +59,8 @@ struct RecoverParams {
     subscription: String,
     /// In milliseconds since the Unix epoch. What consumers have acknowledged since then is skipped.
     since: u64,
-    /// Where to start, as for a rewind. By default, that is the first message published at `since`, or an older backlog
-    /// that a change since then has recorded.
+    /// Where to start, as for a rewind. Any other partition starts at the messages published at `since`, or at an older
+    /// backlog that a change since then has recorded.
     position: Option<String>,
     /// Starts even if the backlog then exceeds a quota of the cluster.
     #[serde(default)]
@@ -71,7 +71,7 @@ async fn recover(
     access: Access,
     QueryParams(params): QueryParams<RecoverParams>,
     _: NoBody,
-) -> ApiResult<Json<Rewind>> {
+) -> ApiResult<Json<Recovery>> {
     let RecoverParams { topic, subscription, since, position, ignore_quota } = params;
     if topic.domain() != Domain::Persistent {
         return Err(ApiError::conflict(format!("{topic} is non-persistent and stores no messages")));
@@ -91,20 +91,17 @@ async fn recover(
             Ok(Start::At(position))
         }
     };
-    let partitions = match position {
-        Some(position) => {
-            let starts = parse(&topic, all, &position)?
-                .into_iter()
-                .map(|(partition, to)| Ok((partition, Some(start(to)?))));
-            starts.collect::<ApiResult<_>>()?
+    let mut starts = BTreeMap::new();
+    if let Some(position) = position {
+        for (partition, to) in parse(&topic, all, &position)? {
+            starts.insert(partition, start(to)?);
         }
-        None => all.into_iter().map(|partition| (partition, None)).collect(),
-    };
+    }
     access.peer.activity.enter("finding the messages that the subscription has missed");
-    let missed = MissedSince { subscription, time: since, partitions, ignores_quota: ignore_quota };
-    let mut rewind = recover_by_hand(&access.requester(), &topic, missed).await?;
-    screen(&access, &mut rewind);
-    Ok(Json(rewind))
+    let missed = MissedSince { topic, subscription, time: since, starts, ignores_quota: ignore_quota };
+    let mut recovery = recover_by_hand(&access.requester(), &missed).await?;
+    screen(&access, &mut recovery);
+    Ok(Json(recovery))
 }
 
 async fn rewind(

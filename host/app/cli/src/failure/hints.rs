@@ -22,7 +22,11 @@ fn admin_error_hint(error: &AdminError) -> Option<String> {
         }
         AdminError::Transport { source, .. } if source.is_connect() => "is weir running at that address?",
         AdminError::Transport { source, .. } if source.is_timeout() => return None,
-        AdminError::Transport { .. } | AdminError::Answer { .. } => {
+        AdminError::Transport { .. } => {
+            "if weir has stopped during a change, that may be stored, so check before you repeat it. Otherwise, is that weir's \
+             admin address? With TLS, it starts with https://."
+        }
+        AdminError::Answer { .. } => {
             "is that weir's admin address? With TLS, it starts with https://."
         }
         AdminError::Certificate(_) => return Some(CERTIFICATE_HINT.to_owned()),

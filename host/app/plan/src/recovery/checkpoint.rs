@@ -267,16 +267,17 @@ impl Checkpoint {
         partition.partition().zip(count).is_some_and(|(index, count)| index >= *count)
     }
 
-    /// Returns the earliest position that a subscription is known to have had.
-    pub(super) fn earliest_start(&self, partition: &TopicName, name: &str) -> Option<Position> {
+    /// Returns the earliest position that a subscription has had, as far as that is recorded. A rewind to a time or to the
+    /// earliest message counts as one to `floor`.
+    pub(super) fn earliest_start(
+        &self,
+        partition: &TopicName,
+        name: &str,
+        floor: Position,
+    ) -> Option<Position> {
         let backlogs = self.partitions.get(partition)?;
-        backlogs
-            .starts
-            .get(name)
-            .into_iter()
-            .chain(backlogs.rewound.get(name).into_iter().flatten())
-            .min()
-            .copied()
+        let rewound = backlogs.rewound.get(name).map(|start| start.unwrap_or(floor));
+        backlogs.starts.get(name).copied().into_iter().chain(rewound).min()
     }
 
     /// Returns whether a release that observed no consumers was running at the time of the change.
@@ -310,28 +311,34 @@ impl Checkpoint {
         Ok(found)
     }
 
-    /// Combines the rewinds and the changes of some subjects since a time. Each backlog has its earliest start.
-    pub(super) fn since(instance: &Instance, keys: &Keys, time: u64) -> io::Result<Self> {
+    /// Combines the rewinds since a time, and the changes except those of a single class or table. Each backlog has its
+    /// earliest start.
+    pub(super) fn since(instance: &Instance, time: u64) -> io::Result<Self> {
         let mut all = Self::default();
-        let own_keys = keys.iter().filter(|key| Subject::parse(key).is_some()).map(String::as_str);
-        for key in own_keys.chain([CHANGES, REWINDS]) {
-            let found = instance.audit.find_checkpoint::<()>(key, &(time..=u64::MAX), |json| {
-                let mut later = Self::of_this_broker(instance, json)?;
-                for (partition, backlogs) in &mut later.partitions {
-                    let starts = &mut all.partitions.entry(partition.clone()).or_default().starts;
-                    for (name, start) in std::mem::take(&mut backlogs.starts) {
-                        starts.entry(name).and_modify(|known| *known = start.min(*known)).or_insert(start);
-                    }
-                }
-                all.add_later(later);
-                None
-            });
-            // The changes only add older backlogs, and those of a table can be too many to keep.
-            if key == REWINDS {
-                found?;
-            }
-        }
+        all.add_since(instance, REWINDS, time)?;
+        ignore_expiry(all.add_since(instance, CHANGES, time))?;
         Ok(all)
+    }
+
+    /// Adds the changes of single classes and tables to the result of [`since`](Self::since).
+    pub(super) fn add_changes_of(&mut self, instance: &Instance, keys: &Keys, time: u64) -> io::Result<()> {
+        let mut keys = keys.iter().filter(|key| Subject::parse(key).is_some());
+        keys.try_for_each(|key| ignore_expiry(self.add_since(instance, key, time)))
+    }
+
+    fn add_since(&mut self, instance: &Instance, key: &str, time: u64) -> io::Result<()> {
+        let add = |json: &[u8]| {
+            let mut later = Self::of_this_broker(instance, json)?;
+            for (partition, backlogs) in &mut later.partitions {
+                let starts = &mut self.partitions.entry(partition.clone()).or_default().starts;
+                for (name, start) in std::mem::take(&mut backlogs.starts) {
+                    starts.entry(name).and_modify(|known| *known = start.min(*known)).or_insert(start);
+                }
+            }
+            self.add_later(later);
+            None
+        };
+        instance.audit.find_checkpoint::<()>(key, &(time..=u64::MAX), add).map(drop)
     }
 
     fn of_this_broker(instance: &Instance, json: &[u8]) -> Option<Self> {
@@ -355,6 +362,11 @@ impl Checkpoint {
         }
         Ok(self)
     }
+}
+
+/// Changes only add older backlogs to a recovery by hand, and a table's job makes more than are kept.
+fn ignore_expiry(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// Also returns whether the time was too short for all.

@@ -270,9 +270,7 @@ impl<'a> Review<'a> {
             };
             moved.extend(now.starts.keys().filter(was_sought).map(|name| (partition.base(), name.clone())));
         }
-        self.warnings.extend(moved.into_iter().map(|(topic, name)| {
-            format!("subscription {name} of {topic} has been moved by a seek since the mistake; if that went back, repeat it")
-        }));
+        self.warnings.extend(moved.iter().map(|(topic, name)| describe_seek(topic, name)));
     }
 
     /// Returns the rollbacks that the subscription may also need.
@@ -314,6 +312,12 @@ impl<'a> Review<'a> {
         };
         others.filter_map(command).collect()
     }
+}
+
+fn describe_seek(topic: &TopicName, name: &str) -> String {
+    format!(
+        "subscription {name} of {topic} has been moved by a seek since the mistake; if that went back, repeat it"
+    )
 }
 
 /// Returns the observations that record the deletion of a subscription.

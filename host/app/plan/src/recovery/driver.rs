@@ -14,7 +14,6 @@ use std::time::Instant;
 
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use weir_filter::recovery::{Phase, RunningRecovery};
-use weir_types::TopicName;
 
 use super::controls::{Claim, SubscriptionId, without_partition};
 use super::moves::{self, Moved};
@@ -27,7 +26,7 @@ use crate::error::{ErrorKind, PlanError, PlanResult};
 /// Number of subscriptions that are searched at a time.
 const CONCURRENT_SEARCHES: usize = 2;
 
-const ENDED: &str = "a seek or another instance has taken over the recovery";
+pub(super) const ENDED: &str = "a seek or another instance has taken over the recovery";
 
 /// What happens to a recovery when the cluster fails.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,10 +129,11 @@ impl Driver<'_> {
             stream::iter(Vec::from_iter(searches)).buffered(CONCURRENT_SEARCHES).collect().await;
 
         let mut changes = Vec::new();
-        for ((subscription, _), found) in searching.into_iter().zip(all_found) {
+        for ((subscription, _), found) in searching.iter().zip(all_found) {
+            let subscription = subscription.clone();
             let result = match found {
                 Ok(Found { recovery, unmoved, outcome }) => {
-                    moved.extend(&subscription, unmoved);
+                    moved.leave_in_place(&subscription, unmoved);
                     changes.push((subscription.clone(), recovery));
                     Ok(outcome)
                 }
@@ -146,8 +146,17 @@ impl Driver<'_> {
         }
         moved.write(instance).await?;
         let changed = Vec::from_iter(changes.iter().map(|(subscription, _)| subscription.clone()));
+        let to_move =
+            changes.iter().filter_map(|(it, found)| Some((it.clone(), found.as_ref()?.partitions.len())));
+        let to_move = Vec::from_iter(to_move);
         let covered = self.claim.replace(instance, changes, after_search).await?;
         fail_others(results, &changed, &covered);
+        for (subscription, partitions) in to_move {
+            let stored = self.claim.recovery(&instance.bindings, &subscription);
+            if stored.is_none_or(|it| it.partitions.len() < partitions) {
+                results.insert(subscription, Err(PlanError::conflict(ENDED)));
+            }
+        }
         Ok(())
     }
 
@@ -165,29 +174,17 @@ impl Driver<'_> {
                 results.insert(subscription.clone(), Err(PlanError::new(error.kind, reason)));
             }
             if failed.iter().all(|(_, error)| self.is_given_up(error)) {
-                changes
-                    .push((subscription, Vec::from_iter(failed.into_iter().map(|(partition, _)| partition))));
+                changes.push((subscription, ()));
             }
         }
         let changed = Vec::from_iter(changes.iter().map(|(subscription, _)| subscription.clone()));
-        let covered =
-            self.claim.replace(self.instance, changes, |stored, failed| after_moves(stored, failed)).await?;
+        let covered = self.claim.replace(self.instance, changes, after_moves).await?;
         fail_others(results, &changed, &covered);
         Ok(())
     }
 }
 
-/// Gives up recoveries that have not moved a cursor. Those that they have replaced go on.
-pub(super) async fn abandon(
-    instance: &Instance,
-    claim: &Claim,
-    subscriptions: Vec<SubscriptionId>,
-) -> PlanResult<()> {
-    let changes = subscriptions.into_iter().map(|subscription| (subscription, None)).collect();
-    claim.replace(instance, changes, after_search).await.map(drop)
-}
-
-#[expect(clippy::ref_option, reason = "it is a change for `Claim::replace`")]
+/// Without a result, the recovery that this one has replaced goes on.
 fn after_search(stored: &RunningRecovery, found: &Option<RunningRecovery>) -> Option<Arc<RunningRecovery>> {
     let Some(found) = found else {
         let Phase::Searching(request) = &stored.phase else { return None };
@@ -198,9 +195,9 @@ fn after_search(stored: &RunningRecovery, found: &Option<RunningRecovery>) -> Op
     sought.try_fold(Arc::new(found.clone()), |rest, partition| without_partition(&rest, partition))
 }
 
-fn after_moves(stored: &RunningRecovery, failed: &[TopicName]) -> Option<Arc<RunningRecovery>> {
-    let delivering = Arc::new(RunningRecovery { phase: Phase::Delivering, ..stored.clone() });
-    failed.iter().try_fold(delivering, |rest, partition| without_partition(&rest, partition))
+/// A partition whose move has failed stays, because the cluster may have made it. Otherwise its recovery ends at once.
+fn after_moves(stored: &RunningRecovery, (): &()) -> Option<Arc<RunningRecovery>> {
+    Some(Arc::new(RunningRecovery { phase: Phase::Delivering, ..stored.clone() }))
 }
 
 /// Fails those `changed` subscriptions that the claim no longer covers.

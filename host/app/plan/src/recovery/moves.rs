@@ -13,6 +13,7 @@ use weir_types::{Position, SeekTo, TopicName};
 
 use super::checkpoint::RewindRecord;
 use super::controls::{Claim, SubscriptionId};
+use super::driver::ENDED;
 use super::reports::RECOVERIES;
 use super::search::positions;
 use super::survey::CONCURRENT_REQUESTS;
@@ -47,8 +48,8 @@ impl Moved {
         Self { object, cursors: cursors.unwrap_or_default() }
     }
 
-    /// Declares which partitions a search has left where they are.
-    pub(super) fn extend(&mut self, subscription: &SubscriptionId, unmoved: Vec<TopicName>) {
+    /// Replaces the cursors of a subscription with those that its search has left where they are.
+    pub(super) fn leave_in_place(&mut self, subscription: &SubscriptionId, unmoved: Vec<TopicName>) {
         // An interrupted search may have found others.
         self.cursors.retain(|(partition, name)| SubscriptionId::new(partition, name) != *subscription);
         self.cursors.extend(unmoved.into_iter().map(|partition| (partition, subscription.name.clone())));
@@ -124,7 +125,7 @@ async fn move_claimed(
             .recovery(&instance.bindings, subscription)
             .is_none_or(|it| !it.partitions.contains_key(partition))
         {
-            return Err(PlanError::conflict("a seek or another instance has taken over the recovery"));
+            return Err(PlanError::conflict(ENDED));
         }
         match (move_back(instance, partition, &subscription.name, start).await, delays.next()) {
             (Err(error), Some(delay)) if error.kind == ErrorKind::Unavailable => sleep(delay).await,

@@ -139,14 +139,16 @@ impl<'a> Pass<'a> {
         let Evidence { done, released, earlier, .. } = self.evidence;
         let acknowledged = self.evidence.all_acknowledged();
         let earlier_end = earlier.as_ref().and_then(|it| it.scattered.end());
-        let needed_end = acknowledged.without(done).end().max(released.end()).max(earlier_end);
+        let needed_end =
+            acknowledged.without(done).end().max(released.end()).max(earlier_end).unwrap_or(Position::MIN);
+        let acknowledged_end = acknowledged.end().unwrap_or(Position::MIN);
         let (mut worker, mut position) = (Worker::default(), first);
         let (mut entries_ahead, mut bytes_ahead, mut charged) = (0, 0, 0);
         loop {
-            let is_needed = Some(position) < needed_end;
+            let is_needed = position < needed_end;
             let may_read_ahead = entries_ahead < CHUNK_DISTANCE && bytes_ahead < MAX_READ_AHEAD_BYTES;
-            let is_useful = self.findings.start.is_some() && may_read_ahead || !self.open.is_empty();
-            if !is_needed && !(is_useful && Some(position) < acknowledged.end()) {
+            let awaits_chunks = !self.open.is_empty() || (self.findings.start.is_some() && may_read_ahead);
+            if !is_needed && !(awaits_chunks && position < acknowledged_end) {
                 break;
             }
             self.findings.is_out_of_time = is_needed && Instant::now() > deadline;
@@ -161,7 +163,7 @@ impl<'a> Pass<'a> {
             position = next(last.position);
             for entry in &entries {
                 self.add(entry);
-                if Some(entry.position) >= needed_end {
+                if entry.position >= needed_end {
                     entries_ahead += 1;
                     bytes_ahead += entry.bytes;
                 }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tracing::{info, warn};
 use weir_filter::Spans;
 use weir_filter::control::Subscriber;
+use weir_filter::observations::Behaviour;
 use weir_filter::recovery::{PartitionRecovery, RunningRecovery};
 use weir_inspect::{Positions, ToolError};
 use weir_model::timestamp;
@@ -193,7 +194,9 @@ impl Watcher {
             if last.is_some_and(|last| reading.left < last.left) {
                 (has_advanced, watched.advanced) = (true, Instant::now());
             }
-            let has_gone_back = reading.cursor < last.map_or(recovery.start, |last| last.cursor);
+            // The embedded broker ends a recovery at each seek, and a release from quarantine also moves its cursor back.
+            let has_gone_back = instance.cluster.gateway().is_some()
+                && reading.cursor < last.map_or(recovery.start, |last| last.cursor);
             if has_gone_back
                 && reading.left > 0
                 && instance.is_running(subscription, watched.recovery.id).await?
@@ -228,7 +231,7 @@ impl Watcher {
         for (id, changes) in finished {
             match Claim::new(instance, id).replace(instance, changes, |_, ()| None).await {
                 Ok(ended) => {
-                    ended.iter().for_each(|subscription| info!(%subscription, "a recovery has ended"))
+                    ended.iter().for_each(|subscription| info!(topic = %subscription.topic, subscription = subscription.name, "a recovery has ended"))
                 }
                 Err(error) => {
                     self.failure.raise(format!(
@@ -258,10 +261,13 @@ pub(super) async fn end_after_reset(
     subscription: &SubscriptionId,
     partition: &TopicName,
 ) {
+    instance.bindings.observations().add(Behaviour::Sought, partition, &subscription.name);
     match controls::end(instance, partition.clone(), &subscription.name).await {
-        Ok(()) => info!(%subscription, %partition, "a recovery has ended, because its cursor has moved back"),
+        Ok(()) => {
+            info!(subscription = subscription.name, %partition, "a recovery has ended, because its cursor has moved back")
+        }
         Err(reason) => {
-            warn!(%subscription, %partition, reason, "cannot end a recovery whose cursor has moved back")
+            warn!(subscription = subscription.name, %partition, reason, "cannot end a recovery whose cursor has moved back")
         }
     }
 }

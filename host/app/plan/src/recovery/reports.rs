@@ -67,9 +67,9 @@ pub(super) struct Reports {
 }
 
 /// The cursors that some recoveries search, with the acknowledgements that count for each.
-struct Wanted(BTreeMap<Cursor, Option<Since>>);
+struct SearchedCursors(BTreeMap<Cursor, Option<Since>>);
 
-impl Wanted {
+impl SearchedCursors {
     fn new(searching: &[(SubscriptionId, Arc<RunningRecovery>)]) -> Self {
         let mut cursors = BTreeMap::new();
         for (subscription, recovery) in searching {
@@ -110,7 +110,7 @@ pub(super) async fn publish(
     id: u64,
     searching: &[(SubscriptionId, Arc<RunningRecovery>)],
 ) {
-    let reports = Wanted::new(searching).own_reports(instance).await;
+    let reports = SearchedCursors::new(searching).own_reports(instance).await;
     let name = report_name(id, &instance.name().unwrap_or_default());
     if let Err(error) =
         instance.with_store(move |store| store.put(&name, &serde_json::to_vec(&reports)?)).await
@@ -126,10 +126,10 @@ impl Reports {
         id: u64,
         searching: &[(SubscriptionId, Arc<RunningRecovery>)],
     ) -> PlanResult<Self> {
-        let (wanted, mut reports) = (Wanted::new(searching), Self::default());
+        let (searched, mut reports) = (SearchedCursors::new(searching), Self::default());
         let mut awaited = BTreeSet::from_iter(instance.live_peers().await);
         let (own, _timed_out) = tokio::join!(
-            wanted.own_reports(instance),
+            searched.own_reports(instance),
             timeout(REPORTS_TIMEOUT, reports.wait(instance, id, &mut awaited))
         );
         reports.add(own);
@@ -140,7 +140,7 @@ impl Reports {
         };
         // This comes last, because an instance may have stopped instead of reporting.
         if let Some(time) = searching.iter().filter_map(mistake_time).min() {
-            match instance.with_store(move |store| read_saved(store, &wanted, time)).await {
+            match instance.with_store(move |store| read_saved(store, &searched, time)).await {
                 Ok(saved) => reports.add(saved),
                 Err(error) => reports.failure = Some(error.to_string()),
             }
@@ -215,7 +215,7 @@ fn delete_expired(store: &Bucket, folder: &str) -> io::Result<Vec<String>> {
 }
 
 /// Reads the memories of the instances that have stopped since a time.
-fn read_saved(store: &Bucket, wanted: &Wanted, since: u64) -> io::Result<Vec<(Cursor, Report)>> {
+fn read_saved(store: &Bucket, searched: &SearchedCursors, since: u64) -> io::Result<Vec<(Cursor, Report)>> {
     let (earliest, mut reports) = (since.saturating_sub(CLOCK_MARGIN_MILLIS), Vec::new());
     for object in store.list(SAVED)? {
         let stopped = object.name.split_once('-').and_then(|(time, _)| time.parse::<u64>().ok());
@@ -225,7 +225,7 @@ fn read_saved(store: &Bucket, wanted: &Wanted, since: u64) -> io::Result<Vec<(Cu
         let Some(json) = store.read(&format!("{SAVED}/{}", object.name), MAX_OBJECT_BYTES)? else { continue };
         for saved in serde_json::from_slice::<Vec<SavedAcks>>(&json)? {
             let cursor = (saved.partition.clone(), saved.subscription.clone());
-            if let Some(Some(since)) = wanted.0.get(&cursor) {
+            if let Some(Some(since)) = searched.0.get(&cursor) {
                 reports.push((cursor, Report { acknowledged: saved.recall(*since), ..Report::default() }));
             }
         }

@@ -17,7 +17,7 @@ use super::controls::SubscriptionId;
 use super::doubts::Review;
 use super::driver::Outcome;
 use super::start::{Confirmation, Wanted, start};
-use super::stored::{describe_missing, is_retained_since, message_id, publish_time};
+use super::stored::{UNCHANGED_RETENTION, describe_missing, is_retained_since, message_id, publish_time};
 use super::subject::{Dependents, Subject};
 use super::survey::{Backlogs, CONCURRENT_REQUESTS, Survey, Surveyor};
 use crate::context::{Instance, Requester};
@@ -95,7 +95,7 @@ pub async fn after_rollback(
     recovers: bool,
 ) -> PlanResult<Recovery> {
     let (instance, owned) = (&requester.instance, requester.instance.clone());
-    let (mut recovery, all_wanted) = instance.blocking(move |_| plan(&owned, &undone)).await?;
+    let (mut recovery, all_wanted) = instance.blocking(move |_| plan(&owned, &undone, unconfirmed)).await?;
     if let Some(name) = &instance.own_broker
         && !instance.is_rocketmq_gateway_only
         && instance.shared_state.as_ref().is_some_and(|state| !state.known_peers().is_empty())
@@ -104,7 +104,6 @@ pub async fn after_rollback(
             .warnings
             .push(format!("each instance has its own topics, and only those of {name} were searched"));
     }
-    recovery.unconfirmed = unconfirmed;
     if !recovers || recovery.may_reveal || recovery.unconfirmed.is_some() {
         return Ok(recovery);
     }
@@ -122,8 +121,13 @@ pub async fn after_rollback(
 }
 
 /// Returns the steps, and for each rewind its recovery, if its start is known. Blocks, and needs a thread of the runtime.
-fn plan(instance: &Instance, undone: &Undone) -> (Recovery, Vec<Option<Wanted>>) {
+fn plan(
+    instance: &Instance,
+    undone: &Undone,
+    unconfirmed: Option<String>,
+) -> (Recovery, Vec<Option<Wanted>>) {
     let mut recovery = Recovery::default();
+    recovery.unconfirmed = unconfirmed;
     let key = undone.subject.key();
     // A binding can have had the same version again since. The time of a class or table is that of its draft.
     let latest = if matches!(undone.subject, Subject::Binding(_)) { undone.since } else { u64::MAX };
@@ -158,6 +162,9 @@ fn plan(instance: &Instance, undone: &Undone) -> (Recovery, Vec<Option<Wanted>>)
     for (subscription, partitions) in &affected {
         let mut rewind = rewind(subscription, partitions, &times);
         rewind.mistake_time = mistake_time;
+        if partitions.iter().any(|it| added.get(it.partition).is_some_and(|start| *start > Position::MIN)) {
+            rewind.note = Some(UNCHANGED_RETENTION.to_owned());
+        }
         recovery.rewinds.push(rewind);
         all_wanted.push(wanted(subscription, partitions, &checkpoint));
     }
@@ -204,7 +211,8 @@ fn find_affected<'a>(
                 may_have_moved,
                 is_busy: now.connected.contains(name) && positions.first_from(*cursor).is_some(),
             };
-            if affected.target().is_some() || affected.may_lack_messages() {
+            // An instance that lacks the rollback goes on rejecting.
+            if affected.target().is_some() || affected.may_lack_messages() || recovery.unconfirmed.is_some() {
                 all.entry(SubscriptionId::new(partition, name)).or_default().push(affected);
                 recovery.may_reveal |= now.affects_required || then.is_some_and(|then| hid_more(then, now));
             }

@@ -141,7 +141,9 @@ impl Search<'_> {
             let risk = check.finish(instance).await?.filter(|_| !outcome.is_held);
             outcome.problem = outcome.problem.or(risk.map(str::to_owned));
         }
-        if outcome.is_held && request.mistake_time.is_some() || outcome.problem.is_some() {
+        // A release has checked the batches of its own messages.
+        let is_at_risk = outcome.problem.is_some() || (outcome.is_held && request.mistake_time.is_some());
+        if is_at_risk {
             outcome.released.clear();
         }
         for partition in starts.keys() {

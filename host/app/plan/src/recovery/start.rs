@@ -12,7 +12,7 @@ use weir_model::{AuditRecord, Rewind};
 use weir_types::{Position, TopicName};
 
 use super::controls::{Claim, SubscriptionId, commit, confirm, with_recovery};
-use super::driver::{Driver, OnFailure, Outcome, abandon};
+use super::driver::{Driver, OnFailure, Outcome};
 use super::full_rewind;
 use crate::context::Requester;
 use crate::error::{PlanError, PlanResult};
@@ -32,8 +32,7 @@ pub(super) struct Wanted {
     pub(super) request: RecoveryRequest,
 }
 
-/// Whether every instance must confirm the hold. One that has not confirmed the corrected filters would reject the
-/// messages again. Otherwise it can only repeat some.
+/// Whether every instance must first confirm that it has the current filters. A rollback has waited for that already.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Confirmation {
     Required,
@@ -68,7 +67,7 @@ impl Outcome {
                 rewind.returning = returning;
                 rewind.doubtful = if doubt.is_some() { returning.unwrap_or(0) } else { 0 };
                 rewind.doubt = doubt;
-                rewind.note = note;
+                rewind.note = note.or(rewind.note.take());
                 rewind.cumulative = is_cumulative;
                 rewind.busy = is_held || is_cumulative;
                 rewind.problem = problem.filter(|_| !is_cumulative);
@@ -120,15 +119,38 @@ async fn start_group(
             "the searches for other subscriptions have used up the time of this request",
         ));
     }
-    if group.iter().any(|it| it.request.mistake_time.is_some())
-        && let Some(reason) = full_rewind::reason(instance).await?
-    {
-        let mut results = Vec::new();
-        for wanted in group {
-            results.push(full_rewind::run(requester, wanted, &reason).await);
-        }
-        return Ok(results);
+    let mut doubt_about_filters = None;
+    if confirmation == Confirmation::Required {
+        let generation = instance.shared_state.as_ref().and_then(|state| state.instance().generation);
+        let warning = confirm(instance, generation).await.map_err(|reason| {
+            PlanError::conflict(format!(
+                "nothing was rewound, because an instance may lack the last change and reject the messages again: {reason}"
+            ))
+        })?;
+        doubt_about_filters = warning.map(|warning| format!("an instance may have other filters; {warning}"));
     }
+    let is_release = group.iter().all(|it| it.request.mistake_time.is_none());
+    let mut results = Vec::new();
+    match if is_release { None } else { full_rewind::reason(instance).await? } {
+        Some(reason) => {
+            for wanted in group {
+                results.push(full_rewind::run(requester, wanted, &reason).await);
+            }
+        }
+        None => results = hold_and_drive(requester, group, deadline).await?,
+    }
+    for outcome in results.iter_mut().flatten() {
+        outcome.problem = outcome.problem.take().or_else(|| doubt_about_filters.clone());
+    }
+    Ok(results)
+}
+
+async fn hold_and_drive(
+    requester: &Requester,
+    group: &[Wanted],
+    deadline: Instant,
+) -> PlanResult<Vec<PlanResult<Outcome>>> {
+    let instance = &requester.instance;
     let driving = instance.recoveries.drive_new();
     let claim = Claim::new(instance, driving.id());
     let (requester, claimed, all) = (requester.clone(), claim.clone(), group.to_vec());
@@ -146,14 +168,8 @@ async fn start_group(
         (controls, held, Announcer::new(&requester.instance.audit, records))
     };
     let made = commit(instance, hold).await?;
-    if let Err(reason) = confirm(instance, made.generation).await
-        && confirmation == Confirmation::Required
-    {
-        abandon(instance, &claim, made.value).await?;
-        return Err(PlanError::conflict(format!(
-            "nothing was rewound, because an instance may still reject the messages. The recovery was withdrawn: {reason}"
-        )));
-    }
+    // An instance that has the right filters and lacks the hold only repeats messages.
+    let _unconfirmed = confirm(instance, made.generation).await;
     let driver = Driver { instance, claim: &claim, deadline, on_failure: OnFailure::GiveUp };
     let mut results = driver.run(made.value).await;
     let is_starting =

@@ -11,6 +11,10 @@ use crate::error::PlanResult;
 /// The last time that can be formatted, at the end of the year 9999. Producers choose publish times.
 const MAX_MILLIS: u64 = 253_402_300_799_999;
 
+/// The note for a result that relies on [`is_retained_since`].
+pub(super) const UNCHANGED_RETENTION: &str =
+    "the retention policy keeps these messages, unless it was set only after the mistake";
+
 /// Returns the position and the publish time of the first stored entry from a start on.
 pub(super) async fn first_entry(
     instance: &Instance,

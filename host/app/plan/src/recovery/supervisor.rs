@@ -74,7 +74,7 @@ async fn report(instance: &Instance) {
         long_hold.set(long.first().map(|subscription| {
             format!(
                 "a recovery has stopped delivery to {subscription} for over {} minutes; check that the cluster's admin API and \
-                 gateway.state work, or end it with a full `weir subscription rewind`",
+                 gateway.state work; weir goes on when they do",
                 MAX_HOLD.as_secs() / 60
             )
         }));
@@ -184,8 +184,12 @@ async fn resume(instance: Instance, driving: Driving, held: Recoveries) {
             Err(error) => Some(error.reason),
         };
         match problem {
-            Some(reason) => error!(%subscription, reason, "an interrupted recovery is incomplete"),
-            None => info!(%subscription, "an interrupted recovery goes on"),
+            Some(reason) => {
+                error!(topic = %subscription.topic, subscription = subscription.name, reason, "an interrupted recovery is incomplete")
+            }
+            None => {
+                info!(topic = %subscription.topic, subscription = subscription.name, "an interrupted recovery goes on")
+            }
         }
     }
 }

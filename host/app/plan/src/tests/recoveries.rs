@@ -1,5 +1,6 @@
 //! What a recovery skips, where it starts, and how it ends.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -8,14 +9,14 @@ use weir_filter::control::{Control, subscriber};
 use weir_filter::observations::Behaviour;
 use weir_filter::recovery::{PartitionRecovery, Phase, RecoveryRequest, RunningRecovery, ShownEntry, Since};
 use weir_filter::{Change, Spans};
-use weir_model::{Rewind, timestamp};
+use weir_model::{Recovery, Rewind, timestamp};
 use weir_types::{MessagePosition, Position, SeekTo};
 
 use super::fake_cluster::name;
-use super::{Site, TOPIC, binding, bound, cel};
+use super::{Site, TOPIC, assert_mentions, binding, bound, cel};
+use crate::PlanError;
 use crate::change::{Intent, make};
 use crate::recovery::{self, MissedSince, RewindRecord};
-use crate::{PlanError, PlanResult};
 
 type Event = fn(&mut Site);
 
@@ -97,10 +98,10 @@ impl Site {
         recovery.rewinds.remove(0)
     }
 
-    fn recover_since(&self, time: u64) -> PlanResult<Rewind> {
-        let partitions = [(name(TOPIC), None)].into();
-        let missed = MissedSince { subscription: "s".to_owned(), time, partitions, ignores_quota: false };
-        self.runtime.block_on(recovery::recover_by_hand(&self.requester, &name(TOPIC), missed))
+    fn recover_since(&self, time: u64) -> Recovery {
+        let (topic, subscription) = (name(TOPIC), "s".to_owned());
+        let missed = MissedSince { topic, subscription, time, starts: BTreeMap::new(), ignores_quota: false };
+        self.runtime.block_on(recovery::recover_by_hand(&self.requester, &missed)).unwrap()
     }
 
     /// Runs the supervisor until a condition holds.
@@ -219,8 +220,51 @@ fn recovery_by_hand_starts_at_a_publish_time_or_at_the_backlog_of_a_later_change
         site.cluster.topic(TOPIC).subscription("s").acknowledge(1);
         site.play("ara");
         // Entry 2 is published at 1002.
-        assert_eq!(site.recover_since(1002).unwrap().returning, Some(arriving.len() as u64));
+        assert_eq!(site.recover_since(1002).rewinds[0].returning, Some(arriving.len() as u64));
         assert_eq!(site.arriving(), arriving);
+    }
+}
+
+#[test]
+fn recovery_by_hand_allows_for_what_has_happened_since() {
+    let cases: [(Event, &[u64], Option<&str>); 3] = [
+        (|site| site.record_rewind(SeekTo::Earliest), &[0, 1, 2, 3], None),
+        (|site| site.observe(Behaviour::Sought, TOPIC, "s"), &[2, 3], Some("by a seek")),
+        // The wrong configuration's checkpoint counts, although the corrected binding does not use it.
+        (
+            |site| {
+                site.bind(&bound(json!("weir.Cel")));
+                site.cluster.topic(TOPIC).subscription("s").cursor = 1;
+                site.configure("false");
+                site.cluster.topic(TOPIC).subscription("s").cursor = 4;
+                site.bind(&right());
+            },
+            &[1, 2],
+            None,
+        ),
+    ];
+    for (meanwhile, arriving, warning) in cases {
+        let mut site = Site::before_a_mistake();
+        site.configure("true");
+        site.play("rra");
+        meanwhile(&mut site);
+        assert_mentions(&site.recover_since(1002).warnings, warning);
+        assert_eq!(site.arriving(), arriving);
+    }
+}
+
+#[test]
+fn recovery_by_hand_covers_the_retry_topic_only_if_that_is_filtered() {
+    let retry = format!("{TOPIC}-s-RETRY");
+    for (request, cursor) in
+        [(right(), 1), (json!({ "pattern": "acme/shop/.*", "filters": [cel("true")] }), 0)]
+    {
+        let site = Site::with_bindings(&[binding(&request)]);
+        site.play("a");
+        site.cluster.topic(&retry).publish("yes", "eu", &json!({}));
+        site.cluster.topic(&retry).subscription("s").cursor = 1;
+        site.recover_since(1000);
+        assert_eq!(site.cluster.topic(&retry).subscription("s").cursor, cursor);
     }
 }
 
@@ -290,7 +334,7 @@ fn recovery_ends_when_the_acknowledged_entries_are_passed_or_the_cursor_is_reset
     let events: [Event; 2] = [
         // Entry 1 stays in the backlog, as a delayed message does.
         |site| site.cluster.topic(TOPIC).subscription("s").acknowledged.extend([2, 3]),
-        |site| site.cluster.topic(TOPIC).subscription("s").cursor = 0,
+        |site| site.running().unwrap().partitions[&name(TOPIC)].note_arrival(Position::start_of(5)),
     ];
     for event in events {
         let mut site = Site::before_a_mistake();

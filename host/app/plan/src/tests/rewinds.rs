@@ -72,7 +72,7 @@ impl Site {
         self.recover(Undone { subject, restored, since, state, is_removal: false }, recovers)
     }
 
-    fn configure(&self, expression: &str) {
+    pub(super) fn configure(&self, expression: &str) {
         let config = json!({ "expression": expression });
         self.commit(|proposal| {
             proposal.classes.put(&cel_class(), None, Some(&config), false).unwrap();

@@ -108,7 +108,7 @@ pub enum PauseReason {
     Unavailable(#[from] Unavailable),
     #[error("delivery was paused by {by}; the backlog is kept until someone resumes it")]
     ByOperator { by: String },
-    #[error("a recovery is rewinding the subscription; delivery continues in a moment")]
+    #[error("a recovery is rewinding the subscription; delivery continues when it has moved the cursors")]
     Rewinding,
     /// Two patterns match the topic, for the same subscriptions.
     #[error(

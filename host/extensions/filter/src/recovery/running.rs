@@ -146,12 +146,6 @@ impl PartitionRecovery {
         }
     }
 
-    /// Like [`skips_entry`](Self::skips_entry), after it has [noted the arrival](Self::note_arrival).
-    pub fn skips_arriving(&self, position: Position) -> Option<bool> {
-        self.note_arrival(position);
-        self.skips_entry(position)
-    }
-
     /// Returns whether it skips all messages of an entry (`Some(true)`), or none (`Some(false)`).
     pub fn skips_entry(&self, position: Position) -> Option<bool> {
         if self.was_reset() || !(self.start..self.end).contains(&position) {

@@ -154,7 +154,10 @@ fn released_message_is_handled_once_its_delivery_is_acknowledged() {
 #[test]
 fn entry_from_before_the_start_ends_the_skipping() {
     let recovery = PartitionRecovery::new(at(1), at(4), Spans::of_entries(at(2), at(4)));
-    let skipped = [2, 1, 0, 3].map(|entry| recovery.skips_arriving(at(entry)));
+    let skipped = [2, 1, 0, 3].map(|entry| {
+        recovery.note_arrival(at(entry));
+        recovery.skips_entry(at(entry))
+    });
     assert_eq!(skipped, [Some(true), Some(false), Some(false), Some(false)]);
     assert!(recovery.was_reset());
 }

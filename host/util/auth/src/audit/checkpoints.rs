@@ -41,7 +41,7 @@ impl AuditLog {
     /// Returns the newest checkpoint of a key and a period that `select` accepts.
     ///
     /// # Errors
-    /// Fails if the store does, or none is accepted and some of the period may have been deleted.
+    /// Fails if the store does, or with `NotFound` if none is accepted and some of the period may have been deleted.
     pub fn find_checkpoint<T>(
         &self,
         key: &str,
@@ -56,9 +56,10 @@ impl AuditLog {
             }
         }
         match all.get(KEPT_CHECKPOINTS - 1) {
-            Some((oldest, _)) if oldest > period.start() => Err(io::Error::other(format!(
-                "only the last {KEPT_CHECKPOINTS} changes and rewinds are kept"
-            ))),
+            Some((oldest, _)) if oldest > period.start() => Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("only the last {KEPT_CHECKPOINTS} changes and rewinds are kept"),
+            )),
             _ => Ok(None),
         }
     }
