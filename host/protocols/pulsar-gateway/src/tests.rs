@@ -10,6 +10,7 @@ mod dead_letter;
 mod evaluation;
 mod keep_alive;
 mod login;
+mod quarantine;
 mod reconnecting;
 mod relay;
 mod script;

@@ -226,15 +226,24 @@ fn config(factor: u32) -> ProptestConfig {
     ProptestConfig { rng_seed: RngSeed::Fixed(33), cases: usual.cases * factor, ..usual }
 }
 
-/// A redelivery with a further message crosses the acknowledgement of an earlier copy, and the application never gets it.
+/// A delivery has a message that an earlier one lacked, and the client acknowledges it although the application never gets it.
 #[test]
-fn recovery_returns_a_message_whose_delivery_has_crossed_an_acknowledgement() {
+fn recovery_returns_a_message_that_the_client_has_acknowledged_unseen() {
     let judge = |rejected| Step::Recovery(RecoveryStep::Judge { rejected, is_noticed: true });
-    let finish = Step::Finish { nth: 0, succeeds: true };
+    let (finish, process) = (Step::Finish { nth: 0, succeeds: true }, Step::Process { count: 9, failing: 0 });
     let copy = [Step::Deliver, Step::Take, Step::Redeliver];
     let crossing = [judge(0), Step::Dispatch, finish, Step::Wait(0), Step::Deliver];
-    let next = Step::Process { count: 9, failing: 0 };
-    for (style, copies, last) in [(Style::Cumulatively, 1, next), (Style::Individually, 2, finish)] {
+    let first_entry = [Step::Dispatch, Step::Evaluate, process, Step::Wait(0)];
+    let rewind = [judge(0), Step::Recovery(RecoveryStep::Rewind { restarts: false }), Step::Deliver];
+    for (name, style, steps) in [
+        ("it crosses a cumulative one", Style::Cumulatively, [&copy[..], &crossing, &[process]].concat()),
+        (
+            "it crosses one of two copies",
+            Style::Individually,
+            [&copy[..], &copy, &crossing, &[finish]].concat(),
+        ),
+        ("a recovery returns it", Style::Cumulatively, [&first_entry[..], &rewind, &[process]].concat()),
+    ] {
         let mut world = World::new(Case {
             fates: vec![vec![Fate::Disputed; 2], vec![Fate::Accept]],
             dispatch: Dispatch::Single,
@@ -245,9 +254,8 @@ fn recovery_returns_a_message_whose_delivery_has_crossed_an_acknowledgement() {
             follows_index_acks: false,
             is_stored: false,
         });
-        let steps = [&[judge(0b10)][..], &copy.repeat(copies), &crossing, &[last, Step::Wait(0)]].concat();
-        steps.into_iter().for_each(|step| world.step(step));
-        assert!(!world.recoveries.arrived.contains(&(0, 1)), "{style:?}");
+        [judge(0b10)].into_iter().chain(steps).chain([Step::Wait(0)]).for_each(|step| world.step(step));
+        assert!(!world.recoveries.arrived.contains(&(0, 1)) && !world.unacked.contains(&(0, 1)), "{name}");
         world.recover_and_settle();
     }
 }
