@@ -26,9 +26,7 @@ fn admin_error_hint(error: &AdminError) -> Option<String> {
             "if weir has stopped during a change, that may be stored, so check before you repeat it. Otherwise, is that weir's \
              admin address? With TLS, it starts with https://."
         }
-        AdminError::Answer { .. } => {
-            "is that weir's admin address? With TLS, it starts with https://."
-        }
+        AdminError::Answer { .. } => "is that weir's admin address? With TLS, it starts with https://.",
         AdminError::Certificate(_) => return Some(CERTIFICATE_HINT.to_owned()),
         AdminError::Refused { path, status, code, .. } => {
             return rejection_hint(path, status.as_u16(), *code);

@@ -45,6 +45,8 @@ struct Pending {
     is_repeated: bool,
     /// Whether deliveries have shown different messages, so that the consumer may hold more than `open`.
     has_other_copies: bool,
+    /// The value of [`Unacknowledged::redeliveries`] when it was last shown.
+    redeliveries: u32,
     release: Option<Box<Release>>,
 }
 
@@ -64,6 +66,8 @@ pub(super) struct Unacknowledged {
     acknowledged_before: Option<Position>,
     /// The acknowledged entries that were shown more than once, so that another acknowledgement may follow.
     repeated: BTreeSet<Position>,
+    /// The number of redelivery requests.
+    redeliveries: u32,
 }
 
 impl Unacknowledged {
@@ -96,6 +100,7 @@ impl Pending {
     fn show_again(&mut self, again: Self) {
         self.is_remembered &= again.is_remembered;
         self.is_repeated = true;
+        self.redeliveries = again.redeliveries;
         if self.open == again.open {
             self.release = again.release;
             return;
@@ -144,6 +149,7 @@ impl ConsumerAcks {
             is_remembered: !is_late && recovery.is_none_or(|recovery| position >= recovery.end),
             is_repeated: false,
             has_other_copies: false,
+            redeliveries: unacknowledged.redeliveries,
             release: watcher.map(|watcher| Box::new(Release { watcher: watcher.clone(), offered })),
         };
         match unacknowledged.pending.get_mut(position) {
@@ -165,12 +171,24 @@ impl ConsumerAcks {
         self.memory.add(&self.subscription, completed);
     }
 
+    /// Notes a redelivery request. The client discards what waits in its queue, and the filters may then reject that. So a
+    /// cumulative acknowledgement counts only for the entries that are shown from now on.
+    pub fn note_redelivery(&self) {
+        let mut unacknowledged = self.unacknowledged.lock();
+        unacknowledged.redeliveries = unacknowledged.redeliveries.wrapping_add(1);
+    }
+
     /// Notes the cumulative acknowledgement of all entries before `end`.
     pub fn acknowledge_before(&self, end: Position) {
         let mut unacknowledged = self.unacknowledged.lock();
         unacknowledged.acknowledged_before = unacknowledged.acknowledged_before.max(Some(end));
         let complete_first = || {
             let first = unacknowledged.pending.first().filter(|first| *first < end)?;
+            let redeliveries = unacknowledged.redeliveries;
+            if unacknowledged.pending.get_mut(first)?.redeliveries != redeliveries {
+                unacknowledged.pending.remove(first);
+                return Some(None);
+            }
             Some(unacknowledged.complete(first))
         };
         self.memory.add(&self.subscription, std::iter::from_fn(complete_first).flatten());

@@ -37,7 +37,18 @@ fn listed(set: &MessageSet) -> Vec<(u64, u32)> {
 #[test]
 fn only_shown_messages_are_remembered() {
     type Case = (&'static str, fn(&ConsumerAcks), &'static [(u64, u32)], usize);
-    let cases: [Case; 6] = [
+    let cases: [Case; 7] = [
+        (
+            "cumulative, after the client has discarded an entry that was then rejected",
+            |consumer| {
+                (0..2).for_each(|entry| consumer.show(batch(entry, Some(&[0]))));
+                consumer.note_redelivery();
+                consumer.show(batch(1, Some(&[0])));
+                consumer.acknowledge_before(at(2));
+            },
+            &[(1, 0)],
+            0,
+        ),
         (
             "a whole filtered batch",
             |consumer| {

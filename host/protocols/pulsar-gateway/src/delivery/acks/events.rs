@@ -99,6 +99,9 @@ impl Acks {
                 effects.warning =
                     completed.and_then(|completed| timeout_warning(&completed, positions, is_shared));
                 self.forms.withdraw(positions, now);
+                if let Some(memory) = &self.memory {
+                    memory.note_redelivery();
+                }
             }
             Event::Deactivated => self.forms.withdraw(&[], now),
             Event::Recorded(mark) => self.forms.recorded(mark),
