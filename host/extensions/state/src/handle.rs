@@ -189,6 +189,12 @@ impl SharedState {
         Ok(earlier.map(|peer| peer.instance.name))
     }
 
+    /// Reads the reports, and says how this instance's local files differ from another's, if they do. Fails if the store does.
+    pub async fn disagreement(&self) -> io::Result<Option<String>> {
+        blocking(&self.0, Replica::survey).await?;
+        Ok(self.0.status.borrow().disagreement())
+    }
+
     /// Returns the names of the other instances, as the store last listed them.
     pub fn known_peers(&self) -> Vec<String> {
         self.0.instances.last_known.lock().iter().map(|instance| instance.name.clone()).collect()

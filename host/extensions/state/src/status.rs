@@ -104,6 +104,12 @@ impl Status {
         }
     }
 
+    /// Says how its local files differ from those of another instance, if they do.
+    pub(crate) fn disagreement(&self) -> Option<String> {
+        let (name, differences) = self.disagreements.first_key_value()?;
+        Some(format!("differs from instance {name} in {differences}; give all instances the same files"))
+    }
+
     /// The text leaves out the failure, which can differ at each poll.
     pub(crate) fn stale_reason(&self, now: Instant) -> Option<&'static str> {
         if !self.has_followed() {
@@ -116,9 +122,7 @@ impl Status {
     }
 
     pub(crate) fn last_error(&self) -> Option<String> {
-        let disagreement = self.disagreements.first_key_value().map(|(name, differences)| {
-            format!("differs from instance {name} in {differences}; give all instances the same files")
-        });
+        let disagreement = self.disagreement();
         let stale = self.stale_reason(Instant::now()).filter(|_| self.has_followed()).map(str::to_owned);
         let blocked =
             if let Startup::Blocked(obstacle) = &self.startup { Some(obstacle.reason.clone()) } else { None };

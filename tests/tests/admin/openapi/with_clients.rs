@@ -236,7 +236,7 @@ fn responses_of_the_embedded_broker_match() {
             "POST /subscriptions/assign",
             "POST /subscriptions/pause?topic=t&subscription=s",
             "POST /subscriptions/resume?topic=t&subscription=s",
-            "POST /subscriptions/recover?topic=t&subscription=s&since=0",
+            "POST /subscriptions/recover",
             "POST /subscriptions/rewind",
             "DELETE /subscriptions",
         ],

@@ -20,10 +20,11 @@ fn bind_succeeds_if_its_check_gets_no_answer() {
         .try_listen()
         .unwrap();
     let output = weir.command(&["filter", "bind", "--topic", "t", "--cel", "true"]);
+    let warnings = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.success()
-            && output.stderr.starts_with(b"weir: warning: recent messages could not be checked"),
+        output.status.success() && warnings.contains("warning: recent messages could not be checked"),
         "{output:?}"
     );
+    assert!(warnings.contains("a rollback of this change will not know where to rewind to"), "{output:?}");
     assert_eq!(weir.get("/weir/v1/bindings")[0]["filters"][0]["class"], "weir.Cel");
 }

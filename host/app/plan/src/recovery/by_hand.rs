@@ -152,7 +152,13 @@ async fn find_entries(
         Some(Start::Since(time)) => (published_since(time).await?, Some(time)),
         None => {
             let recorded = history.checkpoint.earliest_start(partition, name, positions.floor);
-            (recorded.map_or(published, |recorded| recorded.min(published)), Some(missed.time))
+            // A checkpoint from that very time shows where the topic stood, so only its start can have been deleted.
+            let first_time = history.checkpoint.partitions.get(partition).and_then(|it| it.first_time);
+            let is_stored = first_time == Some(missed.time) && recorded >= Some(positions.floor);
+            (
+                recorded.map_or(published, |recorded| recorded.min(published)),
+                (!is_stored).then_some(missed.time),
+            )
         }
     };
     if let Some(time) = time {

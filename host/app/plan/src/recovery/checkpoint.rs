@@ -117,7 +117,7 @@ impl RewindRecord {
         Self::new(instance, timestamp(SystemTime::now()), starts, false).store(instance).await
     }
 
-    /// Stores the record of the recoveries of one request. Another driver of theirs stores the same record.
+    /// Stores the record of the recoveries of one request. It replaces an unfinished one with that id.
     pub(super) async fn of_recoveries(
         instance: &Instance,
         id: u64,
@@ -330,7 +330,9 @@ impl Checkpoint {
         let add = |json: &[u8]| {
             let mut later = Self::of_this_broker(instance, json)?;
             for (partition, backlogs) in &mut later.partitions {
-                let starts = &mut self.partitions.entry(partition.clone()).or_default().starts;
+                let Backlogs { starts, first_time, .. } =
+                    self.partitions.entry(partition.clone()).or_default();
+                *first_time = first_time.iter().chain(&later.time).min().copied();
                 for (name, start) in std::mem::take(&mut backlogs.starts) {
                     starts.entry(name).and_modify(|known| *known = start.min(*known)).or_insert(start);
                 }

@@ -124,11 +124,10 @@ pub(super) async fn commit<T: Send + 'static, R: Recorder>(
     made.map_err(|error| PlanError::internal(format!("cannot store the recovery: {error}")))?
 }
 
-/// Waits until the other instances have a commit. Returns a warning about those that need attention. The error says
-/// which may lack it.
-pub(super) async fn confirm(instance: &Instance, generation: Option<u64>) -> Result<Option<String>, String> {
-    let Some((state, generation)) = instance.shared_state.as_ref().zip(generation) else { return Ok(None) };
-    state.confirm(generation, &Needed::default(), CONFIRM_TIMEOUT).await
+/// Waits until the other instances have a commit. The error says which may lack it.
+pub(super) async fn confirm(instance: &Instance, generation: Option<u64>) -> Result<(), String> {
+    let Some((state, generation)) = instance.shared_state.as_ref().zip(generation) else { return Ok(()) };
+    state.confirm(generation, &Needed::default(), CONFIRM_TIMEOUT).await.map(drop)
 }
 
 /// Takes a partition, or all of a topic's, out of a subscription's recovery on all instances. Its dead letters then stay.
@@ -143,7 +142,7 @@ pub(super) async fn end(instance: &Instance, topic: TopicName, name: &str) -> Re
         (vec![with_recovery(state, &subscription, rest)], (), ())
     };
     let made = commit(instance, edit).await.map_err(|error| error.reason)?;
-    confirm(instance, made.generation).await.map(drop)
+    confirm(instance, made.generation).await
 }
 
 /// Returns what remains of a recovery, if anything does.

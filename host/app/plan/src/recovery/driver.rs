@@ -15,6 +15,7 @@ use std::time::Instant;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use weir_filter::recovery::{Phase, RunningRecovery};
 
+use super::checkpoint::RewindRecord;
 use super::controls::{Claim, SubscriptionId, without_partition};
 use super::moves::{self, Moved};
 use super::reports::Reports;
@@ -75,8 +76,13 @@ impl Driver<'_> {
             Results::from_iter(subscriptions.into_iter().map(|it| (it, Ok(Outcome::default()))));
         let mut moved = Moved::read(self.instance, self.claim.id).await;
         let driven = async {
+            let record = self.record(&results).await?;
             self.search(&mut results, &mut moved).await?;
-            self.move_cursors(&mut results, &mut moved).await
+            // A move that has failed may still be under way.
+            if self.move_cursors(&mut results, &mut moved).await? {
+                record.finish(self.instance).await;
+            }
+            Ok::<_, PlanError>(())
         };
         match driven.await {
             Ok(()) if self.recoveries(&results, RunningRecovery::holds_delivery).is_empty() => {
@@ -102,6 +108,26 @@ impl Driver<'_> {
     ) -> Vec<(SubscriptionId, Arc<RunningRecovery>)> {
         let own = |it: &SubscriptionId| Some((it.clone(), self.claim.recovery(&self.instance.bindings, it)?));
         results.keys().filter_map(own).filter(|(_, recovery)| is_wanted(recovery)).collect()
+    }
+
+    /// Records where the searches start, even if no cursor then moves. What the current filters reject from there on must
+    /// return if they turn out to be wrong too.
+    async fn record(&self, results: &Results) -> PlanResult<RewindRecord> {
+        let (held, mut starts) = (self.recoveries(results, RunningRecovery::holds_delivery), Vec::new());
+        let mut id = self.claim.id;
+        for (subscription, recovery) in &held {
+            for (partition, it) in &recovery.partitions {
+                if !matches!(&recovery.phase, Phase::Searching(request) if !request.done.contains_key(partition))
+                {
+                    starts.push((partition, subscription.name.as_str(), it.start));
+                }
+            }
+            // The record of an earlier driver's search must not be replaced.
+            if recovery.phase == Phase::Moving {
+                id = self.claim.id + 1;
+            }
+        }
+        RewindRecord::of_recoveries(self.instance, id, starts).await
     }
 
     fn is_given_up(&self, error: &PlanError) -> bool {
@@ -160,12 +186,14 @@ impl Driver<'_> {
         Ok(())
     }
 
-    async fn move_cursors(&self, results: &mut Results, moved: &mut Moved) -> PlanResult<()> {
+    /// Returns whether all moves have succeeded.
+    async fn move_cursors(&self, results: &mut Results, moved: &mut Moved) -> PlanResult<bool> {
         let moving = self.recoveries(results, |it| matches!(it.phase, Phase::Moving));
         if moving.is_empty() {
-            return Ok(());
+            return Ok(true);
         }
-        let mut failures = moves::move_all(self.instance, self.claim, &moving, moved).await?;
+        let mut failures = moves::move_all(self.instance, self.claim, &moving, moved).await;
+        let has_moved_all = failures.is_empty();
         let mut changes = Vec::new();
         for (subscription, _) in moving {
             let failed = failures.remove(&subscription).unwrap_or_default();
@@ -180,7 +208,7 @@ impl Driver<'_> {
         let changed = Vec::from_iter(changes.iter().map(|(subscription, _)| subscription.clone()));
         let covered = self.claim.replace(self.instance, changes, after_moves).await?;
         fail_others(results, &changed, &covered);
-        Ok(())
+        Ok(has_moved_all)
     }
 }
 

@@ -11,7 +11,6 @@ use weir_bucket::Bucket;
 use weir_filter::recovery::RunningRecovery;
 use weir_types::{Position, SeekTo, TopicName};
 
-use super::checkpoint::RewindRecord;
 use super::controls::{Claim, SubscriptionId};
 use super::driver::ENDED;
 use super::reports::RECOVERIES;
@@ -73,14 +72,11 @@ pub(super) async fn move_all(
     claim: &Claim,
     moving: &[(SubscriptionId, Arc<RunningRecovery>)],
     moved: &mut Moved,
-) -> PlanResult<Failures> {
+) -> Failures {
     let mut all = Vec::new();
     for (subscription, recovery) in moving {
         all.extend(recovery.partitions.iter().map(|(partition, it)| (subscription, partition, it.start)));
     }
-    let starts =
-        all.iter().map(|(subscription, partition, start)| (*partition, subscription.name.as_str(), *start));
-    let record = RewindRecord::of_recoveries(instance, claim.id, Vec::from_iter(starts)).await?;
     all.retain(|(subscription, partition, _)| {
         !moved.cursors.contains(&((*partition).clone(), subscription.name.clone()))
     });
@@ -103,11 +99,7 @@ pub(super) async fn move_all(
             written = Instant::now();
         }
     }
-    // A move that has timed out may still be under way.
-    if failures.is_empty() {
-        record.finish(instance).await;
-    }
-    Ok(failures)
+    failures
 }
 
 /// Moves a cursor while the claim covers it, and tries again if the cluster fails.

@@ -120,14 +120,14 @@ async fn start_group(
         ));
     }
     let mut doubt_about_filters = None;
-    if confirmation == Confirmation::Required {
-        let generation = instance.shared_state.as_ref().and_then(|state| state.instance().generation);
-        let warning = confirm(instance, generation).await.map_err(|reason| {
+    if let Some(state) = instance.shared_state.as_ref().filter(|_| confirmation == Confirmation::Required) {
+        confirm(instance, state.instance().generation).await.map_err(|reason| {
             PlanError::conflict(format!(
                 "nothing was rewound, because an instance may lack the last change and reject the messages again: {reason}"
             ))
         })?;
-        doubt_about_filters = warning.map(|warning| format!("an instance may have other filters; {warning}"));
+        let disagreement = state.disagreement().await.map_err(PlanError::internal)?;
+        doubt_about_filters = disagreement.map(|it| format!("this instance {it}, and run the command again"));
     }
     let is_release = group.iter().all(|it| it.request.mistake_time.is_none());
     let mut results = Vec::new();

@@ -45,6 +45,9 @@ pub(super) struct Backlogs {
     /// Those of them that have been rewound without a recovery, so that they wanted acknowledged messages again.
     #[serde(skip)]
     pub(super) fully_rewound: BTreeSet<String>,
+    /// Where checkpoints are combined, the time of the earliest one with `starts`.
+    #[serde(skip)]
+    pub(super) first_time: Option<u64>,
     /// The subscriptions that have consumers.
     #[serde(skip)]
     pub(super) connected: BTreeSet<String>,
@@ -220,6 +223,7 @@ impl Surveyor<'_> {
                 .then(|| positions.next_from(Position::MIN)),
             rewound: BTreeMap::new(),
             fully_rewound: BTreeSet::new(),
+            first_time: None,
             connected,
             uses,
             filters,

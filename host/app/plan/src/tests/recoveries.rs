@@ -199,6 +199,17 @@ fn later_mistake_keeps_the_skips_of_a_running_recovery() {
 }
 
 #[test]
+fn rollback_returns_what_its_filter_has_rejected_in_the_search_of_another_recovery() {
+    let mut site = Site::before_a_mistake();
+    site.play("r");
+    site.recover_mistake(|site| {
+        assert_eq!(site.recover_since(1001).rewinds[0].returning, Some(0));
+        assert!(site.running().is_none());
+    });
+    assert_eq!(site.arriving(), [1]);
+}
+
+#[test]
 fn change_while_a_cursor_moves_starts_where_that_arrives() {
     let mut site = Site::before_a_mistake();
     site.play("rr");
