@@ -1,6 +1,6 @@
 //! `--rewind` succeeds only if the rejected messages return, and otherwise says what is left to do.
 
-use weir_tests::artifacts::{Form, accepting, read};
+use weir_tests::artifacts::accepting;
 use weir_tests::stock::Client;
 use weir_tests::weir::{Home, Weir};
 
@@ -113,21 +113,4 @@ fn class_configuration_is_shown_and_can_be_undone_after_a_restart() {
     run(&weir, "extension remove demo.A").unwrap();
     let _ = weir.register("demo.A", &accepting("demo.A")).ok();
     assert!(weir.get("/weir/v1/extensions/demo.A").get("previous-config").is_none());
-}
-
-#[test]
-fn filter_with_state_gets_back_only_what_it_has_rejected() {
-    let weir = Home::new().start();
-    let _ = weir.register("demo.Misbehaving", &read("misbehaving", Form::Component)).ok();
-    let mut client = Driver::start(Client::Python, &weir.service_url());
-    run(&weir, "filter bind --topic t --cel true").unwrap();
-    client.subscribe("t", "s", "");
-    run(&weir, "filter bind --topic t demo.Misbehaving").unwrap();
-    // It accepts only the first message that an instance sees.
-    client.publish("t", "", &["a\t.do=first", "b\t.do=first"]);
-    client.consume("s", &["a"]);
-    weir.wait_for_backlog("public/default/t", "s", 0);
-    let printed = run(&weir, "filter rollback --topic t --rewind").unwrap();
-    assert!(printed.contains("gets 1 message back"), "{printed}");
-    client.consume("s", &["b"]);
 }

@@ -186,6 +186,10 @@ fn stored_filter_covers_all_consumers_and_changes_with_the_subscription() {
         client.subscribe(&topic, "s", "\ttype=shared");
         client.publish(&topic, "", &flights("us1 eu2"));
         client.consume("s", &["eu2"]);
+        // A gateway confirms a rejection with the stored filter, so `us1` could otherwise meet the new one.
+        if let Some(cluster) = server.cluster {
+            cluster.wait_for_backlog(&topic, "s", 0);
+        }
 
         // The first messages after the change already count, alone and in a batch.
         let _ = server.store_filter(&topic, US).ok();

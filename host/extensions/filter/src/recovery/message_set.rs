@@ -20,10 +20,22 @@ const CONTAINER_BYTES: usize = 48;
 
 /// A set of whole entries and of single messages. It ignores a message whose entry id or index has no room in its key,
 /// so use it only where a missing message is harmless.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageSet {
     ledgers: BTreeMap<u64, LedgerSet>,
+}
+
+/// It is stored as a list of pairs, because serde cannot read a map with integer keys inside an untagged enum.
+impl Serialize for MessageSet {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(&self.ledgers)
+    }
+}
+
+impl<'de> Deserialize<'de> for MessageSet {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self { ledgers: Vec::<(u64, LedgerSet)>::deserialize(deserializer)?.into_iter().collect() })
+    }
 }
 
 /// Each bitmap is stored in Roaring's portable format, as Base64.

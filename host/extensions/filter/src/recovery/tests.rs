@@ -191,6 +191,32 @@ fn recovery_keeps_the_stored_form_of_3_0_0() {
     }
 }
 
+/// The data directory holds controls in such an enum, which accepts less than a plain struct.
+#[test]
+fn every_phase_can_be_read_inside_an_untagged_enum() {
+    #[derive(serde::Deserialize)]
+    #[serde(untagged)]
+    enum Stored {
+        Recovery(RunningRecovery),
+    }
+    let mut partition = PartitionRecovery::new(at(1), at(4), Spans::of_entries(at(2), at(3)));
+    partition.scattered.insert_messages(at(1), &[3]);
+    partition.awaited = Some(Spans::of_entries(at(1), at(4)));
+    let delivering = RunningRecovery::delivering(7, BTreeMap::from([(topic(), partition)]));
+    let request = RecoveryRequest {
+        done: [(topic(), Spans::of_entries(Position::MIN, Position::MAX))].into(),
+        acknowledged_since: Some(Since::Generation(3)),
+        done_recoveries: [7].into(),
+        earlier: Some(Arc::new(delivering.clone())),
+        ..RecoveryRequest::default()
+    };
+    for phase in [Phase::Searching(request), Phase::Moving, Phase::Delivering] {
+        let recovery = RunningRecovery { phase, ..delivering.clone() };
+        let Stored::Recovery(read) = serde_json::from_str(&json!(recovery).to_string()).unwrap();
+        assert_eq!(read, recovery);
+    }
+}
+
 proptest! {
     #[test]
     fn message_set_agrees_with_a_list(
