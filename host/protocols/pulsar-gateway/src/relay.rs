@@ -281,7 +281,8 @@ impl Relay {
             Command::Ack(ack) => return self.acknowledge(ack, bytes),
             Command::Seek(seek) => return self.seek(seek),
             Command::RedeliverUnacknowledgedMessages(request) => {
-                if self.filtered(request.consumer_id).is_some_and(|filtered| !filtered.redeliver(&request)) {
+                let filtered = self.filtered(request.consumer_id);
+                if filtered.is_some_and(|filtered| !filtered.redeliver(&request)) {
                     return;
                 }
             }

@@ -68,7 +68,9 @@ pub async fn recover_by_hand(requester: &Requester, missed: &MissedSince) -> Pla
             Ok(rewind) if rewind.position.is_empty() && rewind.missing.is_empty() => {}
             Ok(rewind) => recovery.rewinds.push(rewind),
             Err(error) => {
-                recovery.warnings.push(format!("the retry topic {topic} was not recovered: {}", error.reason))
+                recovery
+                    .warnings
+                    .push(format!("the retry topic {topic} was not recovered: {}", error.reason));
             }
         }
     }

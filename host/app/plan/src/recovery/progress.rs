@@ -231,7 +231,7 @@ impl Watcher {
         for (id, changes) in finished {
             match Claim::new(instance, id).replace(instance, changes, |_, ()| None).await {
                 Ok(ended) => {
-                    ended.iter().for_each(|subscription| info!(topic = %subscription.topic, subscription = subscription.name, "a recovery has ended"))
+                    ended.iter().for_each(|subscription| info!(topic = %subscription.topic, subscription = subscription.name, "a recovery has ended"));
                 }
                 Err(error) => {
                     self.failure.raise(format!(
@@ -264,10 +264,10 @@ pub(super) async fn end_after_reset(
     instance.bindings.observations().add(Behaviour::Sought, partition, &subscription.name);
     match controls::end(instance, partition.clone(), &subscription.name).await {
         Ok(()) => {
-            info!(subscription = subscription.name, %partition, "a recovery has ended, because its cursor has moved back")
+            info!(subscription = subscription.name, %partition, "a recovery has ended, because its cursor has moved back");
         }
         Err(reason) => {
-            warn!(subscription = subscription.name, %partition, reason, "cannot end a recovery whose cursor has moved back")
+            warn!(subscription = subscription.name, %partition, reason, "cannot end a recovery whose cursor has moved back");
         }
     }
 }

@@ -185,10 +185,10 @@ async fn resume(instance: Instance, driving: Driving, held: Recoveries) {
         };
         match problem {
             Some(reason) => {
-                error!(topic = %subscription.topic, subscription = subscription.name, reason, "an interrupted recovery is incomplete")
+                error!(topic = %subscription.topic, subscription = subscription.name, reason, "an interrupted recovery is incomplete");
             }
             None => {
-                info!(topic = %subscription.topic, subscription = subscription.name, "an interrupted recovery goes on")
+                info!(topic = %subscription.topic, subscription = subscription.name, "an interrupted recovery goes on");
             }
         }
     }

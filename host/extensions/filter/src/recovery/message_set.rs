@@ -52,7 +52,7 @@ impl Eq for LedgerSet {}
 fn key(entry: u64, index: u32) -> Option<u64> {
     let (high, low) = (u64::from(index >> LOW_INDEX_BITS), u64::from(index % (1 << LOW_INDEX_BITS)));
     let fits = entry >> ENTRY_BITS == 0 && index >> INDEX_BITS == 0;
-    fits.then(|| (((high << ENTRY_BITS) | entry) << LOW_INDEX_BITS) | low)
+    fits.then_some((((high << ENTRY_BITS) | entry) << LOW_INDEX_BITS) | low)
 }
 
 impl MessageSet {

@@ -91,9 +91,10 @@ impl Connection {
 
 #[tokio::test]
 async fn only_the_consumers_own_final_acknowledgements_are_remembered() {
+    type Case = (&'static str, SubType, CommandAck, &'static [(u64, u32)]);
     let cumulative = |ack| CommandAck { ack_type: AckType::Cumulative.into(), ..ack };
     let in_transaction = CommandAck { txnid_most_bits: Some(0), txnid_least_bits: Some(1), ..ack(1, &[]) };
-    let cases: [(&str, SubType, CommandAck, &[(u64, u32)]); 8] = [
+    let cases: [Case; 8] = [
         ("a whole batch", SubType::Shared, ack(1, &[]), &[(1, 1), (1, 2)]),
         ("an index", SubType::Shared, ack(1, &[0b10]), &[(1, 1)]),
         ("a rejected entry", SubType::Shared, ack(0, &[]), &[]),

@@ -245,7 +245,7 @@ impl Incident {
                 }
             }
             Event::Recover { clients_keep_state } if self.mistake.is_some() => {
-                self.recover(clients_keep_state).await
+                self.recover(clients_keep_state).await;
             }
             Event::Recover { .. } => {}
         }
