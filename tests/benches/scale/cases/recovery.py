@@ -31,7 +31,7 @@ def on_pulsar(bench: Bench) -> str:
 
 
 class Subscription:
-    """A Shared subscription with a consumer on each gateway, which has read the topic behind the wrong filter."""
+    """A Shared subscription with a consumer on each gateway, which has read behind the wrong filter."""
 
     def __init__(self, bench: Bench, gateways: list[Gateway], topic: str, name: str) -> None:
         self.bench, self.gateways, self.topic, self.name = bench, gateways, topic, name

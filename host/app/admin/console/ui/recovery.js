@@ -68,7 +68,9 @@ function rewindList(page, { rewinds }) {
           "Action",
           (row) =>
             row.position && isOpen(row)
-              ? button("Rewind", () => rewind(page.session, row, row.position, row["mistake-time"]), { style: "small" })
+              ? button("Rewind", () => rewind(page.session, row, row.position, row["mistake-time"]), {
+                  style: "small",
+                })
               : "–",
           "fit",
         ],

@@ -17,8 +17,14 @@ const POSITIONS = [
  * @param {Rewind} result */
 function describe({ topic, subscription, returning, doubt, note, problem, missing, busy }) {
   const amount = returning === null ? "its missed messages" : plural(returning, "message");
-  const twice = doubt ? `Messages may arrive twice, because ${doubt}` : "Any that weir has forgotten arrive twice";
-  const left = [problem, ...missing, busy && "its consumers held messages; stop them, and repeat this"].filter(Boolean);
+  const twice = doubt
+    ? `Messages may arrive twice, because ${doubt}`
+    : "Any that weir has forgotten arrive twice";
+  const left = [
+    problem,
+    ...missing,
+    busy && "its consumers held messages; stop them, and repeat this",
+  ].filter(Boolean);
   return [
     `Subscription ${subscription} of ${shortTopic(topic)} ${returning === 0 ? "has missed no stored message that its filters now accept" : `gets ${amount} back`}`,
     returning !== 0 && twice,
@@ -89,7 +95,8 @@ export function rewind(session, { topic, subscription }, proposed, mistakeTime) 
   confirm({ title: "Rewind this subscription?", body, label: "Rewind" }, async () => {
     const request = { topic, subscription, "ignore-quota": ignoreQuota.read() };
     if (isRecovery()) {
-      const start = kind.value === "time" ? { since: position() } : { since: mistakeTime, position: position() };
+      const start =
+        kind.value === "time" ? { since: position() } : { since: mistakeTime, position: position() };
       /** @type {Rollback} */
       const { rewinds, warnings } = await call("POST", "subscriptions/recover", { ...request, ...start });
       return { lasting: [...rewinds.map(describe), ...warnings.map((it) => `Warning: ${it}`)].join(". ") };
