@@ -98,6 +98,12 @@ class Drill:
         assert done.returncode == 0 or "The rollback is stored" in done.stderr, done
         return done.returncode == 0 and "--rewind" in words, done.stdout
 
+    def rewind(self, weir, words):
+        done = self.site.run(weir, *words, check=False)
+        if re.search("stop (them|it)", done.stdout):
+            self.site.disconnect()
+        return done
+
     def follow(self, weir, printed):
         if re.search("stop (them|it)", printed):
             self.site.disconnect()
@@ -109,7 +115,7 @@ class Drill:
                 continue
             words = shlex.split(line)[1:]
             if words[1] == "rewind":
-                until(line, lambda words=words: self.site.run(weir, *words, check=False), lambda done: done.returncode == 0)
+                until(line, lambda words=words: self.rewind(weir, words), lambda done: done.returncode == 0)
             elif not (result := self.roll_back(weir, words))[0]:
                 self.follow(weir, result[1])
 
