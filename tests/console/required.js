@@ -15,6 +15,9 @@ export async function hideField(namespace) {
     await field("Name").fill(topic);
     await field("Required binding").fill("pii");
     await field("Except for roles").fill("billing, audit");
+    await page.getByText("Copies in other topics").click();
+    await field("Topics without its copies").fill(`${namespace}/a{1,2}\n${namespace}/b\n`);
+    await page.getByText("Copies in other topics").click();
     await field("Class").selectOption("weir.Redact");
     await button("Edit as JSON").click();
     const config = { fields: [{ path: "email", action: "keep-last", count: 2 }] };
@@ -29,6 +32,7 @@ export async function hideField(namespace) {
       (await stored()).map((binding) => binding["except-roles"]),
       [undefined, ["billing", "audit"]],
     );
+    assert.deepEqual((await stored())[1]["no-copies-in"], [`${namespace}/a{1,2}`, `${namespace}/b`]);
     await publish(topic, [{ payload: '{"email":"ann@x"}' }]);
     await receives([{ payload: '{"email":"***@x"}' }]);
   });

@@ -205,6 +205,8 @@ interface Binding extends Target {
   "on-failure": string;
   "all-consumers"?: boolean;
   "except-roles"?: string[];
+  "copies-in"?: string[];
+  "no-copies-in"?: string[];
   sees?: string;
   origin?: string;
   revision?: string;
@@ -304,6 +306,7 @@ interface Subscription {
   consumers: number;
   connected: Consumer[];
   role: string | null;
+  "exempt-from": string[];
   attention: Attention[];
   paused: string | null;
   "paused-code": string | null;

@@ -1,5 +1,6 @@
 //! `weir filter`: commands that manage bindings and trace filter decisions.
 
+mod copies;
 mod describe;
 mod history;
 
@@ -82,8 +83,8 @@ pub(super) struct BindingSelector {
     /// Subscription name. If omitted, the binding applies to all subscriptions of the topic.
     #[arg(long, short = 's')]
     subscription: Option<String>,
-    /// The name of a required binding, which applies to every subscription in addition to all other bindings, and may
-    /// have transforms. A tenant's admin names it NAME@TENANT.
+    /// The name of a required binding, which applies to every subscription in addition to all other bindings, and can
+    /// hide fields. A tenant's admin names it NAME@TENANT.
     #[arg(long, value_name = "NAME")]
     required: Option<String>,
 }
@@ -106,8 +107,8 @@ struct Target {
 pub(super) struct Bind {
     #[command(flatten)]
     which: BindingSelector,
-    /// Filter class names, in evaluation order.
-    #[arg(required_unless_present = "cel", value_name = "CLASS", value_parser = arguments::class)]
+    /// Class names, in evaluation order. A transform needs --required or --subscription.
+    #[arg(required_unless_present_any = ["cel", "copies_in", "no_copies_in"], value_name = "CLASS", value_parser = arguments::class)]
     filters: Vec<String>,
     /// Filter with a CEL expression. Short for weir.Cel with this expression, after any other classes.
     #[arg(long, value_name = "EXPRESSION")]
@@ -129,6 +130,14 @@ pub(super) struct Bind {
     /// With --required: a role to which the binding does not apply. May be repeated.
     #[arg(long, value_name = "ROLE", requires = "required", value_parser = one_role)]
     except_role: Vec<String>,
+    /// With --required: further topics that hold retries or dead letters of its topics, so that it may change those. May be
+    /// repeated. Without classes, the pattern is added to the existing binding.
+    #[arg(long, value_name = "REGEX", requires = "required")]
+    copies_in: Vec<String>,
+    /// With --required: topics that hold no such copies, although their messages have the property REAL_TOPIC. Like
+    /// --copies-in, which takes precedence.
+    #[arg(long, value_name = "REGEX", requires = "required")]
+    no_copies_in: Vec<String>,
     /// Which value the filters mean, if weir.Redact changes one that they read. Without it, such a binding is refused.
     #[arg(long, value_enum, value_name = "VALUE", conflicts_with = "group")]
     sees: Option<Sees>,
@@ -249,9 +258,16 @@ impl Bind {
             filters,
             on_failure: self.on_failure.to_possible_value().map(|value| value.get_name().to_owned()),
             except_roles: self.except_role,
+            copies_in: self.copies_in,
+            no_copies_in: self.no_copies_in,
             sees: self.sees.and_then(|it| it.to_possible_value()).map(|value| value.get_name().to_owned()),
             ..self.which.binding()
         };
+        if binding.filters.is_empty() {
+            let has_other_options =
+                self.strict || self.dry_run || !matches!(self.on_failure, FailurePolicy::Withhold);
+            return copies::add_patterns(global, binding, has_other_options).await;
+        }
         binding.all_consumers = match self.all_consumers {
             Some(chosen) => chosen,
             None if binding.group.is_some() => {

@@ -190,10 +190,22 @@ fn moved_partitions(position: &str) -> Option<String> {
 
 fn print(subscriptions: &[SubscriptionSummary]) {
     let mut table = Table::new(&["subscription", "type", "consumers", "backlog", "role", "filters"]);
-    for SubscriptionSummary { name, kind, consumers, backlog, filters, consumer_filter, role, .. } in
-        subscriptions
+    for SubscriptionSummary {
+        name,
+        kind,
+        consumers,
+        backlog,
+        filters,
+        consumer_filter,
+        role,
+        exempt_from,
+        ..
+    } in subscriptions
     {
-        let filters: Vec<&str> = filters.iter().chain(consumer_filter).map(String::as_str).collect();
+        let exemption =
+            (!exempt_from.is_empty()).then(|| format!("(exempt from {})", exempt_from.join(", ")));
+        let filters: Vec<&str> =
+            filters.iter().chain(consumer_filter).chain(&exemption).map(String::as_str).collect();
         table.row([
             name.clone(),
             or_dash(kind),

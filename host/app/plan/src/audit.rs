@@ -68,8 +68,14 @@ fn record(Change { id, binding, .. }: &Change) -> AuditRecord {
         (BindingId::Ordinary(target, None), _) => (name_of(target), "all subscriptions".to_owned()),
         (BindingId::Ordinary(target, Some(name)), _) => (name_of(target), format!("subscription {name:?}")),
         (BindingId::Required(name), None) => (name.to_string(), "required".to_owned()),
-        (BindingId::Required(name), Some(Binding { target, except_roles, .. })) => {
-            (name.to_string(), format!("required for {}, except the roles {except_roles:?}", name_of(target)))
+        (BindingId::Required(name), Some(Binding { target, except_roles, copies_in, no_copies_in, .. })) => {
+            let mut scope = format!("required for {}, except the roles {except_roles:?}", name_of(target));
+            for (label, patterns) in [("copies in", copies_in), ("no copies in", no_copies_in)] {
+                if !patterns.is_empty() {
+                    scope = format!("{scope}, {label} {patterns:?}");
+                }
+            }
+            (name.to_string(), scope)
         }
     };
     let classes = binding.iter().flat_map(|binding| &binding.filters).map(|filter| filter.class.to_string());

@@ -6,7 +6,7 @@ use weir_types::{ClassName, Form};
 
 use crate::context::Requester;
 use crate::error::{ErrorKind, PlanError, PlanResult};
-use crate::ownership::{check_ownership, check_quota, owner_of, tenant_of};
+use crate::ownership::{check_copy_patterns, check_ownership, check_quota, owner_of, tenant_of};
 use crate::schemas::check_schemas;
 use crate::table_uses::check_own_tables;
 
@@ -33,6 +33,9 @@ pub async fn check(requester: &Requester, binding: &Binding) -> PlanResult<()> {
 pub(crate) async fn check_filters(requester: &Requester, binding: &Binding) -> PlanResult<()> {
     // The other checks call the extensions.
     check_configs(requester, binding)?;
+    if !requester.caller.is_superuser {
+        check_copy_patterns(binding, requester.instance.bindings.find(&binding.id()).as_ref())?;
+    }
     check_own_tables(requester, binding).await?;
     check_schemas(requester, binding).await
 }

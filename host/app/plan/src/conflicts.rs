@@ -22,7 +22,7 @@ const MAX_NAMED: usize = 3;
 /// that it undoes. Blocks, and needs a thread of the runtime.
 pub(crate) fn check(instance: &Instance, proposal: &Proposal) -> PlanResult<()> {
     let (changes, planned) = (proposal.binding_changes(), proposal.bindings());
-    if !planned.has_required() || changes.iter().any(|change| change.restores.is_some()) {
+    if !planned.may_transform() || changes.iter().any(|change| change.restores.is_some()) {
         return Ok(());
     }
     let [old, new] = [&instance.bindings, planned].map(|table| table.extensions().snapshot());

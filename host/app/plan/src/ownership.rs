@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_filter::{Binding, FilterRef, Origin};
+use weir_filter::{Binding, FilterRef, Origin, Target};
 pub(crate) use weir_filter::{owner_of, tenant_of_target as tenant_of};
 use weir_types::ClassName;
 
@@ -36,6 +36,23 @@ pub(crate) fn check_ownership(binding: &Binding) -> PlanResult<()> {
         _ => return binding.filters.iter().try_for_each(|filter| check_use(&filter.class, owner.as_deref())),
     };
     Err(PlanError::new(ErrorKind::Forbidden, reason))
+}
+
+/// Checks that a tenant's admin names only that tenant's topics as holding copies or none. It may keep what a superuser has named.
+pub(crate) fn check_copy_patterns(binding: &Binding, stored: Option<&Binding>) -> PlanResult<()> {
+    let owner = owner_of(&binding.id());
+    let [stored_in, stored_not_in] = stored.map_or([&[][..]; 2], |it| [&it.copies_in, &it.no_copies_in]);
+    let new_in = binding.copies_in.iter().filter(|it| !stored_in.contains(it));
+    let mut new = new_in.chain(binding.no_copies_in.iter().filter(|it| !stored_not_in.contains(it)));
+    match new.find(|pattern| tenant_of(&Target::Pattern((*pattern).clone())) != owner).zip(owner.as_ref()) {
+        Some((pattern, tenant)) => Err(PlanError::new(
+            ErrorKind::Forbidden,
+            format!(
+                "the pattern {pattern:?} can match the topics of other tenants; start it with {tenant}/, or ask a superuser"
+            ),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Checks that a class may see the messages of `tenant`. This applies to superusers too, because the class's owner
@@ -101,8 +118,6 @@ pub(crate) fn check_quota(bindings: &[Binding], is_built_in: impl Fn(&ClassName)
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-
-    use weir_filter::Target;
 
     use super::*;
 

@@ -1,4 +1,4 @@
-//! The check of a required binding against the schemas of its topics.
+//! The check of a required binding or a view against the schemas of its topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ pub(crate) fn own_table(state: &Bindings, binding: Binding) -> Result<Bindings, 
     table.restore([binding]).remove(0).map(|()| table)
 }
 
-/// Refuses a required binding that contradicts the schemas of its topics. A schema that cannot be read now is no obstacle,
+/// Refuses a required binding or a view that contradicts the schemas of its topics. A schema that cannot be read now is no obstacle,
 /// because a message that the binding does not fit is withheld anyway.
 pub(crate) async fn check_schemas(requester: &Requester, binding: &Binding) -> PlanResult<()> {
-    if binding.required.is_none() {
+    if binding.required.is_none() && !requester.instance.bindings.is_known_view(binding) {
         return Ok(());
     }
     let instance = &requester.instance;
@@ -42,9 +42,10 @@ pub(crate) async fn check_schemas(requester: &Requester, binding: &Binding) -> P
     let is_source = |topic: &TopicName| topics.len() == 1 || !holds_copies(topic);
     let sources = BTreeSet::from_iter(topics.iter().map(TopicName::base).filter(is_source));
     let sources = Vec::from_iter(sources.into_iter().map(|topic| (topic, instance.cluster.schema_source())));
+    let subscription = binding.subscription.clone().unwrap_or_default();
     let load = move |_: &_| {
         let (first, _) = sources.first()?;
-        let chain = table.required_chain(first, &table.policy(first, None))?.pin();
+        let chain = table.chain_with(first, &subscription, &table.policy(first, None), None)?.pin();
         let schemas =
             sources.iter().filter_map(|(topic, source)| Some((topic.clone(), schemas_of(&**source, topic)?)));
         Some((chain, schemas.unzip::<_, _, Vec<_>, Vec<_>>()))

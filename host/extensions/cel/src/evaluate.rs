@@ -51,14 +51,23 @@ impl<'a> Message<'a> {
 
 /// Returns whether a message matches, or the reason why it cannot be evaluated.
 pub(crate) fn evaluate(program: &Program, message: Message<'_>) -> Result<bool, Reason> {
+    evaluate_partly(program, message, &[])
+}
+
+/// Like [`evaluate`], without the fields that have these indexes. It fails if the result depends on one of them.
+pub(crate) fn evaluate_partly(
+    program: &Program,
+    message: Message<'_>,
+    unknown: &[usize],
+) -> Result<bool, Reason> {
     // Evaluation does not modify the program, so it stays usable after a panic.
-    let result = catch_unwind(AssertUnwindSafe(|| run(program, message)));
+    let result = catch_unwind(AssertUnwindSafe(|| run(program, message, unknown)));
     result.unwrap_or_else(|_| Err("the CEL evaluator panicked".into()))
 }
 
-fn run(program: &Program, message: Message<'_>) -> Result<bool, Reason> {
+fn run(program: &Program, message: Message<'_>, unknown: &[usize]) -> Result<bool, Reason> {
     budget::reset();
-    let inputs = MessageInputs { program, message, parts: Default::default() };
+    let inputs = MessageInputs { program, message, unknown, parts: Default::default() };
     let result = program.plan.evaluate(&inputs);
     // `||` and `&&` can absorb the error of an exhausted budget.
     budget::check().map_err(|exhausted| exhausted.to_string())?;
@@ -76,6 +85,7 @@ fn run(program: &Program, message: Message<'_>) -> Result<bool, Reason> {
 struct MessageInputs<'a> {
     program: &'a Program,
     message: Message<'a>,
+    unknown: &'a [usize],
     /// The payload, the key and the text. Each is decoded on first use, because properties often decide the result.
     parts: [OnceLock<Result<Decoded<'a>, Undecodable>>; 3],
 }
@@ -103,6 +113,7 @@ impl<'a> MessageInputs<'a> {
             Input::Read { source, access, is_metered } => (source, *access, *is_metered),
         };
         let (value, is_set) = match source {
+            Source::Field(index) if self.unknown.contains(index) => return None,
             Source::Field(index) => self.field(*index),
             _ => match self.find(source).ok()? {
                 Found::Value(value) => {

@@ -14,7 +14,7 @@ use weir_types::{
 
 use crate::budget;
 use crate::compile::{CelError, compile};
-use crate::evaluate::{Message, evaluate};
+use crate::evaluate::{Message, evaluate, evaluate_partly};
 use crate::explain::Explainer;
 use crate::lint::lint;
 use crate::program::Program;
@@ -131,6 +131,18 @@ impl MessageFilter for CelFilter {
     fn explain(&mut self, messages: &Messages<'_>, row: u32) -> Option<Explanation> {
         let explainer = self.explainer.get_or_insert_with(|| Explainer::new(&self.expression));
         Some(explainer.explain(&self.expression, &self.program, messages, row))
+    }
+
+    fn rejects_regardless(
+        &mut self,
+        messages: &Messages<'_>,
+        row: u32,
+        is_unknown: fn(&Field) -> bool,
+    ) -> bool {
+        let fields = &self.program.fields;
+        let mapping = ColumnMapping::of(&mut self.mapping, fields, messages.fields());
+        let unknown = Vec::from_iter((0..fields.len()).filter(|index| is_unknown(&fields[*index])));
+        matches!(evaluate_partly(&self.program, Message { messages, mapping, row }, &unknown), Ok(false))
     }
 
     fn absent_names(&mut self, messages: &Messages<'_>, rows: &[u32], in_payload: bool) -> Vec<ReadName> {

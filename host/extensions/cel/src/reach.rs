@@ -286,7 +286,7 @@ impl Tracer {
 
 #[cfg(test)]
 mod tests {
-    use weir_schema::decode::Effect::{Adjacent, Changed, Untouched};
+    use weir_schema::decode::Effect::{Adjacent, Changed, ChangedIfRecord, Untouched};
     use weir_schema::decode::{Action, Effect, Redaction};
 
     use super::*;
@@ -353,14 +353,16 @@ mod tests {
         ];
         check(&rules, Untouched, &untouched);
         check(&rules, Adjacent, &["payload.items.exists(i, i.sku == 'a')", "size(payload.items) > 1"]);
-        let changed = [
-            "payload.home.phone != ''",
+        check(&rules, Changed, &["payload.home.phone != ''", "payload[key] == 'a'", "payload == payload.a"]);
+        let of_any_type = [
             "payload.before != payload.after",
+            "math.abs(payload.amount) > 5",
+            "payload.owner in payload.members",
             "payload.home[properties.name] == '1'",
             "payload.home == {'phone': '1'}",
             "'%s'.format([payload.home]) != ''",
         ];
-        check(&rules, Changed, &changed);
+        check(&rules, ChangedIfRecord, &of_any_type);
     }
 
     #[test]

@@ -16,6 +16,7 @@ pub fn of_binding(binding: &Binding) -> Vec<String> {
     let roles = binding.except_roles.iter().filter_map(|name| of_name("role", name));
     pattern
         .into_iter()
+        .chain(binding.copy_patterns().filter_map(|text| of_pattern(text)))
         .chain(subscription)
         .chain(roles)
         .chain(binding.filters.iter().flat_map(of_filter))

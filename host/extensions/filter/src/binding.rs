@@ -10,7 +10,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use weir_registry::{Registry, Unavailable, check_config_limits};
+use weir_registry::{Registry, Snapshot, Unavailable, check_config_limits};
 use weir_text::Remedy;
 use weir_types::{ClassName, Kind, TopicName};
 
@@ -40,6 +40,9 @@ pub const MAX_BINDINGS: usize = 10_000;
 
 /// Maximum number of roles that a required binding exempts.
 const MAX_EXCEPT_ROLES: usize = 1000;
+
+/// Maximum number of patterns in `copies-in` and `no-copies-in` together.
+const MAX_COPY_PATTERNS: usize = 100;
 
 /// The topics that a binding covers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -201,6 +204,8 @@ impl Binding {
             all_consumers: false,
             required: None,
             except_roles: Vec::new(),
+            copies_in: Vec::new(),
+            no_copies_in: Vec::new(),
             sees: None,
             origin: Origin::Rest,
         }
@@ -222,9 +227,43 @@ impl Binding {
         self.sees == Some(Sees::Original)
     }
 
-    /// Returns the kind that one of its classes must have. Only a required binding can have transforms.
+    /// Returns whether it may have transforms: it is required, or is for one subscription and delivers no failed message.
+    pub fn may_transform(&self) -> bool {
+        self.required.is_some() || (self.subscription.is_some() && self.on_failure != OnFailure::Deliver)
+    }
+
+    /// Returns the kind that one of its classes must have.
     pub fn kind_of(&self, class: &ClassName, extensions: &Registry) -> Kind {
-        if self.required.is_some() { extensions.kind_of_step(class) } else { Kind::Filter }
+        if self.may_transform() { extensions.kind_of_step(class) } else { Kind::Filter }
+    }
+
+    /// Returns whether it gives one subscription a view: it has a transform, or a class that is not loaded and may be one.
+    pub fn has_view(&self, classes: &Snapshot) -> bool {
+        self.required.is_none()
+            && self.may_transform()
+            && self.filters.iter().any(|filter| classes.may_transform(&filter.class))
+    }
+
+    /// Returns the reason why it cannot have a transform.
+    pub(crate) fn refusal_of_transform(&self, class: &ClassName) -> BindingError {
+        BindingError::BadScope(match (&self.target, &self.subscription) {
+            (Target::Group(_), _) => {
+                format!("{class} is a transform, and only Pulsar messages can be transformed")
+            }
+            (_, Some(_)) => format!(
+                "{class} is a transform, so the failure policy cannot be deliver, which would send the original; use \
+                 withhold, pause or discard"
+            ),
+            (_, None) => format!(
+                "{class} is a transform; add --required NAME to hide fields in every subscription, or --subscription NAME to \
+                 change only what that subscription receives"
+            ),
+        })
+    }
+
+    /// Returns the patterns of `copies-in` and `no-copies-in`.
+    pub fn copy_patterns(&self) -> impl Iterator<Item = &String> {
+        self.copies_in.iter().chain(&self.no_copies_in)
     }
 
     /// Checks the options of required bindings. A stored one is not exempt, because they guarantee its effect.
@@ -236,6 +275,9 @@ impl Binding {
             _ if self.sees_original() && self.filters.iter().any(|it| it.class.tenant().is_some()) => {
                 "a tenant's class cannot see the original, because it could log that; use an expression or an installed class"
             }
+            (None, _) if self.copy_patterns().next().is_some() => {
+                "only a required binding can have copies-in and no-copies-in"
+            }
             (None, _) if self.except_roles.is_empty() => return Ok(()),
             (None, _) => "only a required binding can exempt roles",
             (_, Target::Group(_)) => {
@@ -246,6 +288,12 @@ impl Binding {
             }
             _ if self.on_failure == OnFailure::Deliver => {
                 "a required binding never delivers a message that it fails on; use withhold, pause or discard"
+            }
+            _ if self.copy_patterns().count() > MAX_COPY_PATTERNS => {
+                "copies-in and no-copies-in can have up to 100 patterns together"
+            }
+            _ if self.copies_in.iter().any(|pattern| self.no_copies_in.contains(pattern)) => {
+                "copies-in and no-copies-in have the same pattern; remove it from one of them"
             }
             _ if self.except_roles.len() > MAX_EXCEPT_ROLES => {
                 "a required binding can exempt up to 1000 roles"

@@ -4,12 +4,15 @@ pub(crate) mod activity;
 pub(crate) mod change;
 mod conflicts;
 pub(crate) mod controls;
+pub(crate) mod copies;
+mod entry;
 pub(crate) mod groups;
 pub(crate) mod outline;
 mod overrides;
 mod policies;
 pub(crate) mod shared;
 pub(crate) mod source;
+mod views;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -21,10 +24,7 @@ use weir_registry::{ClassUsage, ConfigCheck, Draft, Registry, Unavailable};
 use weir_schema::decode::Format;
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
-use crate::binding::{
-    Binding, BindingError, BindingId, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, OnFailure, Origin,
-    Target,
-};
+use crate::binding::{Binding, BindingError, BindingId, MAX_BINDINGS, OnFailure, Origin, Target};
 use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
 use crate::control::{Control, Subscriber};
@@ -39,6 +39,7 @@ use crate::required::copies::Findings;
 use crate::retry_topic::{is_named_by, is_retry_topic};
 use crate::shadow::Shadows;
 use change::Change;
+use entry::Entry;
 use shared::BindingStore;
 use source::{ChainSource, Parts, Subject};
 
@@ -78,14 +79,6 @@ struct BindingMap {
     controls: Arc<BTreeMap<Subscriber, Control>>,
     outlines: Arc<outline::Compilations>,
     findings: Arc<Findings>,
-}
-
-/// A binding in the table. Dropped when the binding is removed or replaced.
-struct Entry {
-    binding: Arc<Binding>,
-    pattern: Option<TopicPattern>,
-    /// See [`Entry::summary`].
-    summary: OnceLock<Option<(u64, u64)>>,
 }
 
 impl Bindings {
@@ -218,7 +211,7 @@ impl Bindings {
     fn validate(&self, binding: Binding) -> Result<Entry, BindingError> {
         let entry = Entry::new(binding)?;
         entry.binding.check_new()?;
-        entry.pattern.as_ref().map_or(Ok(()), TopicPattern::check_new)?;
+        entry.check_new_patterns()?;
         for (class, new) in self.new_expressions(&entry.binding) {
             // The planner checks any other binding against the schemas of its topics.
             let lacks_schema =
@@ -243,9 +236,7 @@ impl Bindings {
             let (class, config) = (&filter.class, filter.config.as_ref());
             let kind = entry.binding.kind_of(class, self.extensions());
             if kind != self.extensions().kind_of_step(class) {
-                return Err(BindingError::BadScope(format!(
-                    "{class} is a transform, which only a required binding of Pulsar topics can have (--required NAME)"
-                )));
+                return Err(entry.binding.refusal_of_transform(class));
             }
             match self.extensions().configured(class, kind, config) {
                 // A table can be put only once the server runs.
@@ -390,7 +381,7 @@ impl Bindings {
     pub fn chain_to_deliver(
         &self,
         topic: &TopicName,
-        subscription: &str,
+        (subscription, is_durable): (&str, bool),
         policy: &Policy,
         consumer_filter: Option<Arc<ConsumerFilter>>,
     ) -> Option<Arc<Chain>> {
@@ -409,6 +400,7 @@ impl Bindings {
         })?;
         chain.blocked = control.obstacle().or(chain.blocked);
         chain.recovery = control.recovery;
+        chain.is_durable = is_durable;
         if is_filtered { self.listed(topic, subscription, Some(chain)) } else { Some(Arc::new(chain)) }
     }
 
@@ -461,7 +453,8 @@ impl Bindings {
             None if consumer_filter.is_none() && is_unrestricted() => return None,
             None => (Arc::new(empty()), None),
         };
-        let named_filters = if is_named_by(&binding.target) { binding.filters.len() } else { 0 };
+        let is_named = is_named_by(&binding.target, topic);
+        let named_filters = if is_named { binding.filters.len() } else { 0 };
         let mut blocked = found.and_then(|(first, tied)| {
             let (first, second) = (first.pattern_text().to_owned(), tied?.pattern_text().to_owned());
             Some(PauseReason::Ambiguous { topic: topic.base(), first, second })
@@ -482,6 +475,7 @@ impl Bindings {
         let mut chain = self.new_chain((binding, entry), (topic, subscription), policy, parts);
         chain.ordinary = found.map(|(entry, _)| Arc::clone(&entry.binding));
         chain.waivable_from = is_retry_topic(topic, subscription).then_some(first_ordinary + named_filters);
+        chain.holds_views = found.is_some() && !is_named && table.holds_views(topic, self.extensions());
         (chain.blocked, chain.consumer_filter) = (blocked, consumer_filter);
         Some(chain)
     }
@@ -535,7 +529,7 @@ pub fn usage_in<'a>(
     for binding in bindings {
         for filter in binding.filters.iter().filter(|filter| filter.class == *class) {
             configs.push(filter.config.clone());
-            kind = if binding.required.is_some() { kind } else { Kind::Filter };
+            kind = if binding.may_transform() { kind } else { Kind::Filter };
         }
     }
     (!configs.is_empty()).then(|| ClassUsage {
@@ -638,57 +632,6 @@ impl BindingMap {
             }
         }
         Ok(())
-    }
-}
-
-impl Entry {
-    /// Validates the structure of a binding.
-    fn new(binding: Binding) -> Result<Self, BindingError> {
-        match binding.filters.len() {
-            0 => return Err(BindingError::NoFilter),
-            count if count > MAX_FILTERS => return Err(BindingError::TooManyFilters { count }),
-            _ => {}
-        }
-        if let Some(length) = binding.subscription.as_ref().map(String::len)
-            && !(1..=MAX_SUBSCRIPTION_BYTES).contains(&length)
-        {
-            return Err(BindingError::BadSubscription { length });
-        }
-        binding.check_required()?;
-        let pattern = match &binding.target {
-            Target::Topic(topic) if topic.partition().is_some() => {
-                return Err(BindingError::OnePartition { topic: topic.clone() });
-            }
-            Target::Topic(_) => None,
-            Target::Group(group) => {
-                let names = group.split_once('@');
-                let is_well_formed = names.is_some_and(|(topic, name)| {
-                    !topic.is_empty() && !name.is_empty() && !name.contains('@')
-                });
-                if !is_well_formed || binding.subscription.is_some() {
-                    return Err(BindingError::BadGroup { group: group.chars().take(200).collect() });
-                }
-                None
-            }
-            Target::Pattern(text) => Some(TopicPattern::new(text)?),
-        };
-        Ok(Self { binding: Arc::new(binding), pattern, summary: OnceLock::new() })
-    }
-
-    fn key(&self) -> BindingId {
-        self.binding.id()
-    }
-
-    fn link(self: &Arc<Self>) -> LinkedBinding {
-        (Arc::clone(&self.binding), Some(Arc::<Self>::downgrade(self)))
-    }
-
-    fn covers(&self, base: &TopicName) -> bool {
-        self.pattern.as_ref().is_some_and(|pattern| pattern.covers(base))
-    }
-
-    fn pattern_text(&self) -> &str {
-        self.pattern.as_ref().map_or("", |pattern| &pattern.text)
     }
 }
 

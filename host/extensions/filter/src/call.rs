@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use weir_registry::{BatchStats, ConfiguredExtension, GroupCounters, Unavailable};
 use weir_runtime::LogContext;
-use weir_types::{Messages, ReadName, RuleMatches};
+use weir_types::{Field, Messages, ReadName, RuleMatches};
 
 pub(crate) use activity::CallActivity;
 use batch_size::BatchSizers;
@@ -132,6 +132,19 @@ impl FilterCaller {
         let absent = instance.absent_names(messages, rows, in_payload);
         self.instances.put(filter, instance);
         Some(absent)
+    }
+
+    /// Asks the instance that has just rejected a row whether the fields that are unknown could not have changed that.
+    pub(crate) fn rejects_regardless(
+        &mut self,
+        filter: &Arc<ConfiguredExtension>,
+        (messages, row): (&Messages<'_>, u32),
+        is_unknown: fn(&Field) -> bool,
+    ) -> bool {
+        let Some(mut instance) = self.instances.take(filter.id()) else { return false };
+        let rejects = instance.rejects_regardless(messages, row, is_unknown);
+        self.instances.put(filter, instance);
+        rejects
     }
 
     fn begin_call(&self, filter: &ConfiguredExtension) {

@@ -11,6 +11,7 @@ mod stopped_queues;
 mod tables;
 pub(crate) mod trends;
 mod versions;
+pub(crate) mod worth;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -29,10 +30,11 @@ use crate::bindings::outline::ConsumerUse;
 use crate::bindings::source::{Applicable, ChainSource};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
-use crate::footprint::{Conflict, Link};
+use crate::footprint::{Arrangement, Link};
 use crate::recovery::{PartitionRecovery, RunningRecovery};
 use crate::required::Policy;
-use crate::retry_topic::{differs_in_retry, holds_copies};
+use crate::required::copies::{NAME, STEP};
+use crate::retry_topic::holds_copies;
 use crate::shadow::{ShadowHandle, Shadows};
 pub(crate) use live::LiveChains;
 pub use live::{ChainCounts, TenantActivity, add_counts};
@@ -96,6 +98,12 @@ pub struct Chain {
     required: Vec<OnFailure>,
     /// Whether the topic is a retry or dead-letter topic, whose messages may have been transformed before.
     has_copies: bool,
+    /// See [`Chain::copies_step`].
+    copies_step: Option<usize>,
+    /// Whether its messages are a subscription's copies of a view, which the ordinary binding was not written for.
+    pub(crate) holds_views: bool,
+    /// Whether it delivers to a durable subscription, whose role is recorded.
+    pub(crate) is_durable: bool,
     /// The ordinary binding by itself.
     pub(crate) ordinary: Option<Arc<Binding>>,
     /// Whether it lacks the step for copies, but has to notice one that brings required bindings along.
@@ -131,13 +139,13 @@ struct ResolvedFilters {
     reads: Arc<[Field]>,
     /// The part of `reads` that a message needs if it brings no bindings along.
     own_reads: Arc<[Field]>,
-    /// What each step reads and changes. Empty without required bindings.
+    /// What each step reads and changes. Empty without required bindings and a view.
     links: Vec<Link>,
-    /// The indexes of the steps, in the order in which they run.
-    order: Vec<u8>,
-    conflicts: Vec<Conflict>,
+    arrangement: Arrangement,
     all_components: bool,
     transforms: bool,
+    /// See [`Binding::has_view`].
+    has_view: bool,
     /// When to resolve again even if the registry is unchanged. Set if configuring a filter failed, or a table can expire.
     expires: Option<Instant>,
     /// One bit for each step whose [search for names](absent) has ended.
@@ -183,6 +191,9 @@ impl Chain {
             policy: Policy::default(),
             required: Vec::new(),
             has_copies: false,
+            copies_step: None,
+            holds_views: false,
+            is_durable: false,
             ordinary: None,
             watches_for_copies: false,
             stopped_queues: StoppedQueues::default(),
@@ -203,6 +214,7 @@ impl Chain {
         self.required =
             policy.applied().flat_map(|binding| binding.filters.iter().map(|_| binding.on_failure)).collect();
         self.has_copies = holds_copies(topic);
+        self.copies_step = policy.steps_of(&STEP).map(|steps| steps.start);
         self.policy = policy.clone();
     }
 
@@ -271,7 +283,11 @@ impl Chain {
     }
 
     fn kind_of(&self, classes: &Snapshot, step: usize, class: &ClassName) -> Kind {
-        if step < self.required.len() { classes.kind_of_step(class) } else { Kind::Filter }
+        if self.binding_of(step).is_some_and(|it| it.may_transform()) {
+            classes.kind_of_step(class)
+        } else {
+            Kind::Filter
+        }
     }
 
     pub(crate) fn is_from_table(&self) -> bool {
@@ -330,7 +346,10 @@ impl Chain {
     /// Returns whether another chain from the binding table is equivalent, so that this one can be kept along
     /// with its circuit breaker state.
     pub fn is_same(&self, other: &Self) -> bool {
-        self.has_same_filters(other) && self.blocked == other.blocked && self.recovery == other.recovery
+        self.has_same_filters(other)
+            && self.blocked == other.blocked
+            && self.recovery == other.recovery
+            && self.is_durable == other.is_durable
     }
 
     /// Returns whether a [control](crate::control) stops delivery. Verdicts that have had no effect yet are then void.
@@ -353,6 +372,7 @@ impl Chain {
             && self.consumer_filter == other.consumer_filter
             && self.policy == other.policy
             && self.watches_for_copies == other.watches_for_copies
+            && self.holds_views == other.holds_views
     }
 
     /// Pins the active filter versions for one batch.
@@ -395,6 +415,9 @@ impl Chain {
         let Some(resolved) = cached else {
             let mut filters = self.binding.filters.iter().enumerate().take(self.essential_steps());
             let unavailable = filters.find_map(|(index, filter)| {
+                if self.copies_step == Some(index) {
+                    return None;
+                }
                 let (key, config) = self.locate(&classes, index, filter);
                 self.extensions
                     .check_key_available(&key, self.kind_of(&classes, index, &key.class), config.as_ref())
@@ -442,6 +465,9 @@ impl Chain {
             return Some(PauseReason::Outdated);
         }
         for (index, filter) in self.binding.filters.iter().enumerate() {
+            if self.copies_step == Some(index) {
+                continue;
+            }
             let (key, config) = self.locate(classes, index, filter);
             let config = config.as_ref();
             if self.chosen_step() == Some(index)
@@ -478,6 +504,16 @@ impl Chain {
         let (classes, bindings) = self.source.snapshot(&self.extensions);
         let mut obstacle = self.obstacle(&classes, &bindings);
         let resolve_filter = |(index, filter): (usize, &FilterRef)| {
+            if self.copies_step == Some(index) {
+                let filter = Arc::clone(&NAME);
+                return Ok(CallableFilter {
+                    filter,
+                    trial: None,
+                    shadow: None,
+                    group: None,
+                    is_waived: false,
+                });
+            }
             let (key, config) = self.locate(&classes, index, filter);
             let found = classes.configured(
                 &key,
@@ -504,36 +540,31 @@ impl Chain {
         }
         let (tables_expire, lacks_table) = self.add_tables(&classes, &mut filters, now);
         obstacle = obstacle.or(lacks_table.map(PauseReason::from));
-        for called in filters.iter_mut().skip(self.waivable_from.unwrap_or(usize::MAX)).flatten() {
-            let may_differ = called.versions().any(|filter| filter.reads().iter().any(differs_in_retry));
-            called.is_waived = may_differ;
-        }
+        self.waive(&mut filters);
         let has_config_error = filters.iter().any(|found| matches!(found, Err(Unavailable::Rejected { .. })));
-        let (links, order, conflicts) = self.arrange(&mut filters);
-        obstacle =
-            obstacle.or(conflicts.first().map(|it| PauseReason::ReadsHidden { reason: it.reason.clone() }));
-        let own =
-            || filters.iter().skip(self.covers_copies().into()).flatten().filter(|step| !step.is_waived);
-        let called = || own().flat_map(CallableFilter::versions);
-        // A transform's result replaces the payload, so that must be readable even if the transform ignores it.
+        let has_view = self.ordinary.as_ref().is_some_and(|binding| binding.has_view(&classes));
+        let (links, arrangement) = self.arrange(&mut filters, has_view);
+        let conflict = arrangement.conflicts.first();
+        obstacle = obstacle.or(conflict.map(|it| PauseReason::ReadsHidden { reason: it.reason.clone() }));
+        let called =
+            || filters.iter().flatten().filter(|step| !step.is_waived).flat_map(CallableFilter::versions);
         let transforms = called().any(|filter| filter.is_transform());
-        let payload = transforms.then_some(&[Field::Payload][..]);
-        let own_reads = Field::union(called().map(|filter| &**filter.reads()).chain(payload));
-        let reads = Field::union([&*own_reads, self.fields_for_copies(&own_reads)].into_iter());
+        let own_reads = Field::union(called().map(|filter| &**filter.reads()));
+        let reads = Field::union([&*own_reads, self.fields_for_copies(&own_reads, has_view)].into_iter());
         let all_components = !self.covers_copies() && called().all(|filter| filter.is_component());
         let revisions = self.step_revisions(&classes);
         let resolved = Arc::new(ResolvedFilters {
             generation: classes.generation(),
             obstacle,
-            versions: self.versions_of(&filters, &revisions, &order),
+            versions: self.versions_of(&filters, &revisions, &arrangement.order),
             revisions,
             settled_steps: AtomicU64::new(0),
             reads,
             own_reads,
             links,
-            order,
-            conflicts,
+            arrangement,
             all_components,
+            has_view,
             transforms: transforms || self.covers_copies(),
             filters,
             expires: has_config_error

@@ -1,7 +1,7 @@
 //! Batch evaluation: runs a chain's filters in order and applies the failure policy.
 //!
-//! For each filter, `admission` consults the circuit breaker, `fallback` makes the calls, and `batch` turns
-//! their results into outcomes.
+//! For each filter, `admission` consults the circuit breaker, `fallback` makes the calls, `weigh` corrects the
+//! results that cannot be trusted, and `batch` turns them into outcomes. `copies` is the step that calls no single filter.
 
 mod admission;
 mod batch;
@@ -11,6 +11,7 @@ mod fallback;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod weigh;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -28,7 +29,6 @@ use crate::rewrites::Rewrites;
 use crate::shadow::ShadowBatch;
 use admission::{Admission, Input, OnOpenCircuit};
 use batch::Batch;
-use copies::weigh_copies;
 pub use dry_run::StepVerdict;
 use fallback::{CallContext, evaluate_with_fallback};
 
@@ -226,6 +226,13 @@ impl Worker {
                 }
             };
             let filter = &callable.filter;
+            if step.is_for_copies {
+                // Any producer can claim a source, so a failure is the message's fault, and opens no circuit breaker.
+                breaker.record_success(filter.id());
+                let results = self.cover_copies(chain, messages, &batch);
+                batch.apply(filter, filter_index, step.on_failure, results);
+                continue;
+            }
             if !admission.admit(filter, breaker, &mut batch)? {
                 continue;
             }
@@ -252,7 +259,7 @@ impl Worker {
                             batch.input().view(messages, find)
                         });
                     }
-                    weigh_copies((chain, filter_index), &mut batch, &mut results);
+                    self.weigh((chain, filter_index), filter, messages, &mut batch, &mut results);
                     let policy = admission.record(filter, step.on_failure, breaker, &results, n_requested)?;
                     // Only the version on trial is at fault, so its messages are neither discarded nor let through.
                     let policy = if lacks_fallback && policy != OnFailure::Pause {
@@ -260,7 +267,6 @@ impl Worker {
                     } else {
                         policy
                     };
-                    self.cover_copies((chain, filter_index), messages, &batch.rows, &mut results);
                     batch.apply(filter, filter_index, policy, results);
                 }
                 Err(unavailable) => {

@@ -91,6 +91,29 @@ pub(crate) struct Link {
     pub(crate) may_move: bool,
 }
 
+impl Link {
+    /// Returns the effect of another step on what this one reads, if that is a redaction.
+    fn effect_of(&self, other: &Self, other_names: &[[String; 2]]) -> Option<(Effect, String)> {
+        let Footprint::Redacts(rules) = &other.footprint else { return None };
+        Some(self.footprint.effect(rules, other_names))
+    }
+
+    /// Returns whether another step is a redaction that changes what this one reads.
+    pub(crate) fn is_changed_by(&self, other: &Self) -> bool {
+        matches!(self.effect_of(other, &[]), Some((Effect::Changed, _)))
+    }
+}
+
+/// What follows from the footprints of a chain's steps.
+#[derive(Default)]
+pub(crate) struct Arrangement {
+    /// The indexes of the steps, in the order in which they run.
+    pub(crate) order: Vec<u8>,
+    pub(crate) conflicts: Vec<Conflict>,
+    /// What each step reads behind a rule with `..`. A message fails if it has a record there, which the rule could change.
+    pub(crate) plain_reads: Vec<(u8, PayloadRead)>,
+}
+
 /// A filter that reads what a redaction changes, and has not said which value it means.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Conflict {
@@ -99,15 +122,19 @@ pub(crate) struct Conflict {
     pub(crate) reason: Reason,
 }
 
-/// Returns the indexes of the steps in the order in which they run, and the filters that cannot. `other_names` are
-/// [those of the messages' format](weir_schema::decode::Format::other_names), if that is known.
-pub(crate) fn arrange(links: &[&Link], other_names: &[[String; 2]]) -> (Vec<u8>, Vec<Conflict>) {
-    let (mut order, mut conflicts) = (Vec::<u8>::new(), Vec::new());
+/// Arranges the steps. `other_names` are [those of the messages' format](weir_schema::decode::Format::other_names), if that
+/// is known.
+pub(crate) fn arrange(links: &[&Link], other_names: &[[String; 2]]) -> Arrangement {
+    let Arrangement { mut order, mut conflicts, mut plain_reads } = Arrangement::default();
     for (step, link) in (0..).zip(links) {
-        let effect_of = |earlier: &Link| match &earlier.footprint {
-            Footprint::Redacts(rules) => Some(link.footprint.effect(rules, other_names)),
-            _ => None,
-        };
+        let effect_of = |earlier: &Link| link.effect_of(earlier, other_names);
+        for earlier in links[..usize::from(step)].iter().filter(|_| link.sees.is_none()) {
+            let Footprint::Redacts(rules) = &earlier.footprint else { continue };
+            let may_change =
+                |read: &&PayloadRead| rules.payload.effect_on(read, other_names) == Effect::ChangedIfRecord;
+            plain_reads
+                .extend(link.footprint.payload().iter().filter(may_change).map(|read| (step, read.clone())));
+        }
         let changed = links[..usize::from(step)].iter().find_map(|earlier| match effect_of(earlier)? {
             (Effect::Changed, part) if link.sees.is_none() => Some(describe(link, &part, earlier)),
             _ => None,
@@ -121,12 +148,14 @@ pub(crate) fn arrange(links: &[&Link], other_names: &[[String; 2]]) -> (Vec<u8>,
         let passed = order.iter().rev().take_while(|earlier| is_movable && passes(earlier)).count();
         order.insert(order.len() - passed, step);
     }
-    (order, conflicts)
+    Arrangement { order, conflicts, plain_reads }
 }
 
 fn describe(filter: &Link, part: &str, redaction: &Link) -> Reason {
-    let name = redaction.binding.as_ref().and_then(|it| it.required.as_ref());
-    let changer = Remedy::RequiredBinding(name.map(ToString::to_string).unwrap_or_default());
+    let changer = match redaction.binding.as_ref().and_then(|it| it.required.as_ref()) {
+        Some(name) => reason!("{}", Remedy::RequiredBinding(name.to_string())),
+        None => "the subscription's own transform".into(),
+    };
     let (class, remedy) = (&filter.class, Remedy::ChooseValue(filter.binding.as_ref().map(|it| it.scope())));
     reason!("{class} reads {part}, which {changer} changes, so its verdicts could be wrong; {remedy}")
 }

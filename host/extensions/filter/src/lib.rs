@@ -5,6 +5,7 @@
 //! stores the bindings and passes them in.
 //!
 //! Required bindings add their filters and transforms in front of that. A [`Policy`] says which of them apply to a role.
+//! The transforms of a binding for one subscription are its *view*.
 //!
 //! Two RocketMQ filters are built in, [`tag`] and [`sql92`]. They implement the same trait as any extension,
 //! and bindings refer to them by class name ([`builtins()`]).
@@ -66,6 +67,7 @@ pub use binding::{
 pub use bindings::activity::ChainActivity;
 pub use bindings::change::{Change, revision};
 pub use bindings::controls::RecoveryEnder;
+pub use bindings::copies::{Holding, ways_to_state_copies};
 pub use bindings::groups::{GroupSelection, MEMBER_TIMEOUT};
 pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};

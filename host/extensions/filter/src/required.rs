@@ -4,6 +4,7 @@ pub(crate) mod copies;
 pub(crate) mod roles;
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
@@ -67,6 +68,11 @@ impl fmt::Display for RequiredName {
     }
 }
 
+/// Returns whether a tenant's admins can change a required binding.
+pub(crate) fn is_of_tenant(binding: &Binding) -> bool {
+    binding.required.as_ref().is_some_and(|name| name.tenant().is_some())
+}
+
 /// The required bindings that cover a topic, and from which of them one role is exempt.
 ///
 /// Roles with equal policies may share a subscription. A consumer keeps its policy, and is closed if that changes.
@@ -78,10 +84,23 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Returns the bindings whose steps a chain has, in order. On a topic with copies, the first stands for those of
-    /// each message's source.
+    /// Returns the bindings whose steps a chain has, in order. On a topic with copies, one stands for those of each message's
+    /// sources. It follows the superusers' bindings, which may leave it nothing to change, and precedes a tenant's classes.
     pub fn applied(&self) -> impl Iterator<Item = &Arc<Binding>> {
-        self.sources.have_step.then(|| &*copies::STEP).into_iter().chain(self.own_applied())
+        let of_tenants = |wanted: bool| self.own_applied().filter(move |it| is_of_tenant(it) == wanted);
+        of_tenants(false).chain(self.sources.have_step.then(|| &*copies::STEP)).chain(of_tenants(true))
+    }
+
+    /// Returns the indexes of a binding's steps in a chain with this policy.
+    pub(crate) fn steps_of(&self, binding: &Arc<Binding>) -> Option<Range<usize>> {
+        let mut first = 0;
+        for applied in self.applied() {
+            if Arc::ptr_eq(applied, binding) {
+                return Some(first..first + binding.filters.len());
+            }
+            first += applied.filters.len();
+        }
+        None
     }
 
     /// Returns the applied bindings of the topic itself.
@@ -115,7 +134,7 @@ impl Policy {
     }
 
     /// Returns the names of the bindings from which the role is exempt.
-    pub(crate) fn exemptions(&self) -> impl Iterator<Item = &RequiredName> {
+    pub fn exemptions(&self) -> impl Iterator<Item = &RequiredName> {
         self.own
             .iter()
             .filter(|(_, is_exempt)| *is_exempt)

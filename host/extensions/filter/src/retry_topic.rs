@@ -61,21 +61,43 @@ pub fn holds_copies(topic: &TopicName) -> bool {
     without_suffix(&topic.base()).is_some()
 }
 
-/// Returns the base topics from which this one may have copies, by its name: `TOPIC-SUBSCRIPTION-SUFFIX`. Both names can
-/// contain hyphens, so there may be several.
-pub(crate) fn sources_of(topic: &TopicName) -> Vec<TopicName> {
+/// Returns whether a base topic's name ends with `RETRY`, `DLQ` or `DLT`, in any case.
+pub(crate) fn has_suffix_of_copies(base: &TopicName) -> bool {
+    let name = base.local().to_ascii_uppercase();
+    ["RETRY", "DLQ", "DLT"].iter().any(|suffix| name.ends_with(suffix))
+}
+
+/// Returns whether a base topic's name starts with that of `source`, and has such a suffix.
+pub(crate) fn is_named_after(base: &TopicName, source: &TopicName) -> bool {
+    base.without_domain().starts_with(source.without_domain()) && has_suffix_of_copies(base)
+}
+
+/// Returns the base topics and subscriptions from which this topic may have copies, by its name: `TOPIC-SUBSCRIPTION-SUFFIX`.
+/// Both names can contain hyphens, so there may be several.
+pub(crate) fn subscriptions_of(topic: &TopicName) -> Vec<(TopicName, String)> {
     let base = topic.base();
     let names = without_suffix(&base).unwrap_or_default();
     let namespace = base.without_domain().strip_suffix(base.local()).unwrap_or_default();
-    let sources = names.match_indices('-').flat_map(|(end, _)| {
-        ["persistent", "non-persistent"].map(|domain| format!("{domain}://{namespace}{}", &names[..end]))
-    });
-    sources.filter_map(|name| TopicName::new(&name).ok()).map(|source| source.base()).collect()
+    let mut found = Vec::new();
+    for (end, _) in names.match_indices('-') {
+        for domain in ["persistent", "non-persistent"] {
+            if let Ok(source) = TopicName::new(&format!("{domain}://{namespace}{}", &names[..end])) {
+                found.push((source.base(), names[end + 1..].to_owned()));
+            }
+        }
+    }
+    found
 }
 
-/// Returns whether a binding that covers a retry topic was written for it, and so applies in full.
-pub(crate) fn is_named_by(target: &Target) -> bool {
-    !matches!(target, Target::Pattern(pattern) if !pattern.contains("RETRY"))
+/// Returns the topics of [those subscriptions](subscriptions_of).
+pub(crate) fn sources_of(topic: &TopicName) -> Vec<TopicName> {
+    subscriptions_of(topic).into_iter().map(|(source, _)| source).collect()
+}
+
+/// Returns whether a binding that covers a retry or dead-letter topic was written for it, and so applies in full.
+pub(crate) fn is_named_by(target: &Target, topic: &TopicName) -> bool {
+    let Target::Pattern(pattern) = target else { return true };
+    topic.base().local().rsplit_once('-').is_some_and(|(_, suffix)| pattern.contains(suffix))
 }
 
 /// Returns whether some client's copy can differ from its original in this field.

@@ -6,9 +6,10 @@ use crate::binding::{Binding, FilterRef};
 use crate::{OnFailure, redact};
 
 impl Binding {
-    /// Returns whether it has the filters of `other` or stricter redactions, with no further exemption.
+    /// Returns whether it has the filters of `other` or stricter redactions, with no further exemption of a role or a topic.
     pub fn hides_as_much_as(&self, other: &Self) -> bool {
         self.except_roles.iter().all(|role| other.except_roles.contains(role))
+            && self.no_copies_in.iter().all(|pattern| other.no_copies_in.contains(pattern))
             && (self.on_failure != OnFailure::Deliver || other.on_failure == OnFailure::Deliver)
             && self.filters.len() >= other.filters.len()
             && self.filters.iter().zip(&other.filters).all(|(new, old)| new == old || redacts_more(new, old))

@@ -4,16 +4,16 @@ use weir_filter::Pinned;
 
 use crate::outbound::OutboundEntry;
 
-/// Proof that no required binding has to see an entry. [`EntryTask::accept`](crate::EntryTask::accept) needs one.
+/// Proof that no required binding or view has to see an entry. [`EntryTask::accept`](crate::EntryTask::accept) needs one.
 ///
 /// It holds for the required bindings under which it was obtained, and must be dropped when those change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clearance(());
 
 impl Clearance {
-    /// Clears the entries of a subscription that has no chain, or one without required bindings.
+    /// Clears the entries of a subscription that has no chain, or one without required bindings and a view.
     pub fn unrestricted(chain: Option<&Pinned>) -> Option<Self> {
-        chain.is_none_or(|chain| !chain.is_required()).then_some(Self(()))
+        chain.is_none_or(|chain| !chain.may_rewrite()).then_some(Self(()))
     }
 
     /// Clears the later chunks of a message whose first chunk has been accepted. A chunked message cannot be

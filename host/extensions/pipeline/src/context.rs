@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use weir_schema::Schema;
-use weir_schema::decode::has_moved_fields;
+use weir_schema::decode::{Format, FormatSpec, has_moved_fields};
 use weir_types::{DeliveryContext, Field, Messages, TopicName};
 
 use crate::decoder::DecodedRows;
@@ -36,42 +36,46 @@ impl SubscriptionContext {
         Schemas::load(&*self.schemas, &self.topic, fields, entries.into_iter().map(V::schema_version))
     }
 
-    /// Marks the Avro copies whose source has a schema version that orders the fields differently. Python and Go label a
-    /// copy with their consumer's schema, whatever it was written with. May block.
+    /// Marks the Avro copies that also fit a schema version of their source which orders the fields differently. Python and
+    /// Go label a copy with their consumer's schema, whatever it was written with. May block.
     ///
     /// # Errors
     /// See [`SchemaSource`].
     pub fn mark_mislabelled(
         &self,
         messages: &mut Messages<'_>,
-        is_wanted: impl Fn(&str) -> bool,
+        is_wanted: impl Fn(&TopicName) -> bool,
     ) -> Result<(), String> {
-        let mut copies = BTreeMap::<_, Vec<_>>::new();
-        for (row, source) in messages.sources() {
-            let format =
-                messages.encodings().get(row as usize).and_then(|it| it.format).filter(|it| it.is_avro());
-            if let Some(label) = format.and_then(|it| it.spec().writer.as_ref().or(it.spec().latest.as_ref()))
-            {
-                copies.entry(source.to_owned()).or_default().push((row as usize, label));
+        if messages.encodings().is_empty() {
+            return Ok(());
+        }
+        let (mut result, mut doubtful) = (Ok(()), Vec::new());
+        for (claims, rows) in messages.copies() {
+            let labelled = |row: u32| {
+                let format = messages.encodings()[row as usize].format.filter(|it| it.is_avro())?;
+                Some((row, format.spec().writer.as_ref().or(format.spec().latest.as_ref())?))
+            };
+            let rows = Vec::from_iter(rows.into_iter().filter_map(labelled));
+            for source in claims.iter().filter(|source| !rows.is_empty() && is_wanted(source)) {
+                // Every source is asked for, so that the next attempt has them all.
+                let versions = self.schemas.versions_of_source(source).unwrap_or_else(|reason| {
+                    result = Err(reason);
+                    None
+                });
+                for run in rows.chunk_by(|one, next| Arc::ptr_eq(one.1, next.1)) {
+                    let rivals = versions.as_ref().map(|versions| rivals_of(run[0].1, versions));
+                    let is_doubtful = |row: &u32| match (&rivals, messages.encoded(*row)) {
+                        (Some(rivals), Ok((_, message))) => {
+                            rivals.iter().any(|it| it.misfit(&message).is_none())
+                        }
+                        _ => true,
+                    };
+                    doubtful.extend(run.iter().map(|(row, _)| *row).filter(is_doubtful));
+                }
             }
         }
-        let mut result = Ok(());
-        for (source, rows) in copies.into_iter().filter(|(source, _)| is_wanted(source)) {
-            let Ok(source) = TopicName::new(&source) else { continue };
-            // Every source is asked for, so that the next attempt has them all.
-            let versions = self.schemas.versions_of_source(&source.base()).unwrap_or_else(|reason| {
-                result = Err(reason);
-                None
-            });
-            for run in rows.chunk_by(|one, next| Arc::ptr_eq(one.1, next.1)) {
-                let label = run[0].1;
-                let differs = |(_, own): &(u64, Arc<Schema>)| {
-                    has_moved_fields(own, label) && has_moved_fields(label, own)
-                };
-                let is_doubtful = versions.as_ref().is_none_or(|all| all.iter().any(differs));
-                run.iter()
-                    .for_each(|(row, _)| messages.encodings_mut(0)[*row].may_be_mislabelled = is_doubtful);
-            }
+        for row in doubtful {
+            messages.encodings_mut(0)[row as usize].may_be_mislabelled = true;
         }
         result
     }
@@ -108,6 +112,15 @@ impl SubscriptionContext {
         };
         messages.fill_delivery_context(rows, &context);
     }
+}
+
+/// Returns the formats of the versions that order the fields differently from the schema that a copy names.
+fn rivals_of(label: &Schema, versions: &[(u64, Arc<Schema>)]) -> Vec<Arc<Format>> {
+    let rivals =
+        versions.iter().filter(|(_, own)| has_moved_fields(own, label) && has_moved_fields(label, own));
+    rivals
+        .map(|(_, own)| Format::cached(FormatSpec { writer: Some(Arc::clone(own)), ..FormatSpec::default() }))
+        .collect()
 }
 
 /// The intended consumer of an entry, if filters read it, and the redelivery count.

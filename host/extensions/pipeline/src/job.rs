@@ -171,7 +171,7 @@ impl<'a, H: Hooks> Job<'a, H> {
         };
         for mut task in tasks {
             // The changes of an earlier evaluation are not kept.
-            if matches!(task.action, TaskAction::Deliver(_)) && !chain.is_required() {
+            if matches!(task.action, TaskAction::Deliver(_)) && !chain.may_rewrite() {
                 self.deliver(task);
                 continue;
             }
@@ -253,7 +253,7 @@ impl<'a, H: Hooks> Job<'a, H> {
         SelectedMessages::of(task, wanted, decoded, self.decoder)
     }
 
-    /// Fails if the chain cannot see all that it reads. A required binding must not take a chunk for a whole payload.
+    /// Fails if the chain cannot see all that it reads. A transform must not take a chunk for a whole payload.
     fn check_readable(
         &self,
         chain: &Pinned,
@@ -261,7 +261,7 @@ impl<'a, H: Hooks> Job<'a, H> {
         decoded: &EntryHandle,
     ) -> Result<(), DecodeError> {
         let reads = chain.reads_for(|| decoded.properties());
-        let is_stray_chunk = chain.is_required()
+        let is_stray_chunk = chain.may_rewrite()
             && reads.contains(&Field::Payload)
             && matches!(task.chunks, FollowingChunks::None)
             && self.decoder.delivery_metadata(&task.bytes).chunk.is_some();
@@ -401,9 +401,9 @@ impl<'a, H: Hooks> Job<'a, H> {
         });
         let (known, yielder) = (outcomes.len(), CpuYielder::default());
         let complete = group.iter().zip(ranges.take_while(|rows| rows.end <= known));
-        // Empty without required bindings.
+        // Empty unless the chain may rewrite entries.
         let mut restricted = Vec::new();
-        for (selection, rows) in complete.clone().filter(|_| chain.is_required()) {
+        for (selection, rows) in complete.clone().filter(|_| chain.may_rewrite()) {
             let changes = Vec::from_iter(rows.clone().map(|row| rewrites.of(row)));
             restricted.push(selection.restrict(
                 chain,
@@ -496,7 +496,10 @@ impl<'a, H: Hooks> Job<'a, H> {
             false => Ok(self.unchanged(&task, accepted, true)),
         };
         match prepare(accepted) {
-            Ok(outbound) => self.finish(task, outbound, waits),
+            Ok(mut outbound) => {
+                outbound.is_view = chain.has_view();
+                self.finish(task, outbound, waits);
+            }
             // The stored entry has messages that the filters have not accepted.
             Err(error) => self.set_aside(chain, task, &error, false),
         }
@@ -567,7 +570,7 @@ impl<'a, H: Hooks> Job<'a, H> {
 
 /// Returns whether a chain reads payloads, or may rewrite an entry.
 fn needs_payloads(chain: &Pinned) -> bool {
-    chain.is_required() || chain.reads().contains(&Field::Payload)
+    chain.may_rewrite() || chain.reads().contains(&Field::Payload)
 }
 
 /// Returns why a message with this outcome has to be evaluated again, if it has to.

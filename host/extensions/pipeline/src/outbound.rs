@@ -67,6 +67,8 @@ pub struct OutboundEntry {
     repeated: Option<Box<(Bytes, Indexes)>>,
     /// Whether its rewritten form is [aligned](BatchForms::aligned).
     pub is_aligned: bool,
+    /// Whether the subscription's own transform has evaluated it.
+    pub is_view: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -120,7 +122,15 @@ pub struct RenderedEntry {
 impl OutboundEntry {
     fn new<T>(task: &EntryTask<T>, accepted: Indexes, body: OutboundBody) -> Self {
         let only_for_consumer = task.target.consumer.as_ref().map(|(id, _)| *id);
-        Self { accepted, messages: task.messages, only_for_consumer, body, repeated: None, is_aligned: false }
+        Self {
+            accepted,
+            messages: task.messages,
+            only_for_consumer,
+            body,
+            repeated: None,
+            is_aligned: false,
+            is_view: false,
+        }
     }
 
     /// Uses a task's stored `bytes`. Messages outside `accepted` are hidden by an `ack_set` if the entry

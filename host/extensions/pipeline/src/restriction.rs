@@ -1,4 +1,4 @@
-//! The entry as required bindings leave it. It takes the place of the stored bytes before anything is prepared for a
+//! The entry as required bindings and a view leave it. It takes the place of the stored bytes before anything is prepared for a
 //! consumer, so that no later step can fall back to the original.
 
 use std::cell::LazyCell;

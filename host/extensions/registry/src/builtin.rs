@@ -9,6 +9,9 @@ use weir_types::{
     CallFailure, CallFailureKind, ClassName, Field, Kind, MessageFilter, MessageTransform, TopicLister,
 };
 
+use crate::configured::ConfiguredExtension;
+use crate::version::Version;
+
 type NewFilter = dyn Fn(&Value) -> Result<Box<dyn MessageFilter>, CallFailure> + Send + Sync;
 type NewTransform = dyn Fn(&Value) -> Result<Box<dyn MessageTransform>, CallFailure> + Send + Sync;
 type NewLister = dyn Fn(&Value) -> Result<Box<dyn TopicLister>, CallFailure> + Send + Sync;
@@ -79,6 +82,16 @@ impl Builtin {
     ) -> Self {
         self.reads = Box::new(reads);
         self
+    }
+}
+
+impl ConfiguredExtension {
+    /// Returns the name and the counters of a step that the host performs itself. No registry has it, and it has no instances.
+    pub fn of_host(class: ClassName) -> Arc<Self> {
+        let step =
+            Builtin::filter(class, Vec::new(), |_| Err(error("the host performs this step".to_owned())));
+        let version = Version::new(Arc::new(step), "", None).expect("it has a kind and the default schema");
+        version.configured_or_empty(None).ok().expect("it takes any configuration")
     }
 }
 

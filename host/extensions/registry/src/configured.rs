@@ -81,7 +81,7 @@ pub struct ConfiguredExtension {
     config: String,
     /// The fields that the extension declares.
     fields: Arc<[Field]>,
-    /// Those fields, and the ones that they are decoded from.
+    /// Those fields, and the ones that the host needs to decode them and to apply its result.
     reads: Arc<[Field]>,
     declared: Declarations,
     /// Set if it has been given [versions of its tables](Self::reading). It keeps the original in its version's cache.
@@ -193,6 +193,15 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
         self.instance.check_schemas(topics)
     }
 
+    fn rejects_regardless(
+        &mut self,
+        messages: &Messages<'_>,
+        row: u32,
+        is_unknown: fn(&Field) -> bool,
+    ) -> bool {
+        self.call(|instance| instance.rejects_regardless(messages, row, is_unknown))
+    }
+
     fn explain(&mut self, messages: &Messages<'_>, row: u32) -> Option<Explanation> {
         self.call(|instance| instance.explain(messages, row))
     }
@@ -244,11 +253,23 @@ impl ConfiguredExtension {
         fields: Arc<[Field]>,
         declared: Declarations,
     ) -> Self {
+        // A transform's result replaces the payload, so that must be readable even if the transform ignores it. A plugin's
+        // result is also checked against the schema.
+        let for_result: &[Field] = match code.loaded.description().kinds.contains(&Kind::Transform) {
+            true if code.identity.sha256.is_empty() => &[Field::Payload],
+            true => &[Field::Payload, Field::Encoding],
+            false => &[],
+        };
+        let reads = Decoding::batch_fields(&fields);
         Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             code,
             config,
-            reads: Decoding::batch_fields(&fields),
+            reads: if for_result.is_empty() {
+                reads
+            } else {
+                Field::union([&*reads, for_result].into_iter())
+            },
             fields,
             declared,
             tables: None,

@@ -468,9 +468,8 @@ fn describe_usage(kind: Kind) -> (&'static str, &'static str) {
             "weir filter list, weir filter unbind, weir extension list",
         ),
         Kind::Transform => (
-            "a step of a required binding, and removing it would pause the subscriptions of its topics; remove it \
-             from that binding",
-            "weir filter list, weir filter unbind --required",
+            "a step of a binding, and removing it would pause its subscriptions; remove it from its bindings",
+            "weir filter list, weir filter unbind",
         ),
         Kind::Lister => (
             "the lister, and without it topics cannot be listed; choose another",

@@ -53,6 +53,11 @@ impl Snapshot {
         self.classes.kind_of_step(class).unwrap_or(Kind::Filter)
     }
 
+    /// Returns whether a class is a transform, or is not loaded and so may turn out to be one.
+    pub fn may_transform(&self, class: &ClassName) -> bool {
+        self.classes.kind_of_step(class) != Some(Kind::Filter)
+    }
+
     /// See [`Revisions`](crate::Revisions).
     pub fn revision(&self, class: &ClassName, config: Option<&Value>) -> String {
         self.classes.revision(class, config)

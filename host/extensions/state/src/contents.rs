@@ -33,6 +33,9 @@ pub(crate) struct Contents {
     #[serde(default, skip_serializing_if = "SharedTables::is_empty")]
     pub tables: SharedTables,
     pub bindings: Vec<Binding>,
+    /// Whether one of them has a transform for one subscription. Only an instance knows the kinds of its plugin files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_views: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub controls: Vec<Control>,
     /// Oldest first. Only a store whose records have gaps needs them.

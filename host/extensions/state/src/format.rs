@@ -14,8 +14,8 @@ use crate::peers::Peer;
 /// The newest format that the previous release follows.
 const RELEASED: u64 = 7;
 
-/// The newest format that this release follows, and that of a generation with an addition. Raise it with the first one.
-pub(crate) const NEWEST: u64 = 7;
+/// The newest format that this release follows, and that of a generation with an addition.
+pub(crate) const NEWEST: u64 = 8;
 
 /// Something in a generation that the previous release would misread to someone's harm.
 pub(crate) struct Addition {
@@ -25,7 +25,10 @@ pub(crate) struct Addition {
 }
 
 /// The additions of this release.
-pub(crate) const ADDITIONS: &[Addition] = &[];
+pub(crate) const ADDITIONS: &[Addition] = &[
+    // It takes every class of such a binding for a filter.
+    Addition { name: "a transform for one subscription", is_in: |contents| contents.has_views },
+];
 
 fn addition_in(additions: &[Addition], contents: &Contents) -> Option<&'static str> {
     additions.iter().find(|addition| (addition.is_in)(contents)).map(|addition| addition.name)

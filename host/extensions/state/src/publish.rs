@@ -97,9 +97,15 @@ impl Replica {
     /// Makes a proposal's changes.
     fn change(&self, contents: &mut Contents, proposal: &Proposal) -> io::Result<()> {
         proposal.classes.apply_to(&mut contents.extensions)?;
-        if proposal.changes_one_class() {
-            return Ok(());
+        if !proposal.changes_one_class() {
+            self.change_choices(contents, proposal);
         }
+        contents.has_views =
+            contents.bindings.iter().any(|binding| proposal.bindings().is_known_view(binding));
+        Ok(())
+    }
+
+    fn change_choices(&self, contents: &mut Contents, proposal: &Proposal) {
         let changes = proposal.binding_changes();
         let change_bindings = |bindings: &mut Vec<Binding>| {
             let mut all =
@@ -114,7 +120,6 @@ impl Replica {
         contents.controls = proposal.bindings().controls();
         contents.lister.clone_from(&proposal.lister);
         proposal.classes.apply_tables_to(&mut contents.tables);
-        Ok(())
     }
 
     /// Publishes the outcomes of trials. They describe the bindings that this instance has, so after another commit they

@@ -522,7 +522,7 @@ fn unusable_generation_is_named_and_the_last_good_one_stays() {
     for (content, expected) in [
         ("{".to_owned(), "00004.json is corrupt"),
         (good, "it contains generation 3"),
-        (r#"{"format":8}"#.to_owned(), "has format 8, which a newer weir wrote"),
+        (r#"{"format":9}"#.to_owned(), "has format 9, which a newer weir wrote"),
         (next.replace(r#""form":"component""#, r#""form":"native""#), "is not an uploaded component"),
         (next.replace(&digest_of(&artifact(1)), "../name"), "has an invalid SHA-256"),
         (next.replace(r#"[{"class":"demo.A"}]"#, "[]"), "a binding needs at least one filter"),

@@ -8,7 +8,7 @@ use weir_schema::decode::Format;
 use weir_text::{Reason, reason};
 
 use crate::Finding;
-use crate::message::Messages;
+use crate::message::{Field, Messages};
 use crate::{ReadName, Rewrite, RuleMatches, TopicSchemas};
 
 /// A filter's decision about one message.
@@ -73,6 +73,16 @@ pub trait MessageFilter: Send {
     /// the payload, for which it decodes the rows again.
     fn absent_names(&mut self, _messages: &Messages<'_>, _rows: &[u32], _in_payload: bool) -> Vec<ReadName> {
         Vec::new()
+    }
+
+    /// Returns whether the filter is certain to reject a message, whatever the values of the fields that are unknown.
+    fn rejects_regardless(
+        &mut self,
+        _messages: &Messages<'_>,
+        _row: u32,
+        _is_unknown: fn(&Field) -> bool,
+    ) -> bool {
+        false
     }
 
     /// Checks the configuration against the schemas of the topics that a binding covers.

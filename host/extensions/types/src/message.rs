@@ -8,7 +8,7 @@
 //! `column.rs` stores cells. `mapping.rs` locates a filter's columns, and `shared.rs` shares extracted
 //! columns between subscriptions. `encoded.rs` has what a payload's decoder needs, and `decoding.rs` passes
 //! decoded payloads to extensions. `built.rs` and `all_properties.rs` have the fields whose text is not in the
-//! message, and `rewritten.rs` applies the changes of transforms.
+//! message, `rewritten.rs` applies the changes of transforms, and `claims.rs` finds the copies.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use weir_plugin_api::native::Slot;
 
 mod all_properties;
 mod built;
+mod claims;
 mod column;
 mod decoding;
 mod delivery_context;
@@ -33,10 +34,11 @@ mod shared;
 mod tests;
 
 pub use all_properties::PropertiesColumn;
+pub use claims::{Claims, SOURCE_PROPERTY, claimed_topic, claims_in};
 pub use column::{Column, MissingBitmap, NumberColumn, TextColumn, copy};
 pub use decoding::Decoding;
 pub use delivery_context::DeliveryContext;
-pub use encoded::{Encoding, SOURCE_PROPERTY};
+pub use encoded::Encoding;
 pub use field::{CellKind, Field};
 pub use mapping::ColumnMapping;
 pub use payload_path::{PathKind, PayloadPath};
@@ -73,6 +75,8 @@ pub struct Messages<'a> {
     payloads: Vec<Option<Bytes>>,
     /// One per row if [`Field::Encoding`] is read, otherwise empty.
     encodings: Vec<Encoding<'a>>,
+    /// See [`Messages::keep_repeated_claims`].
+    repeated_claims: Vec<(u32, &'a str)>,
     /// Boxed, because a batch is moved each time it is recycled.
     projection: Box<Projection>,
 }
@@ -122,7 +126,8 @@ impl<'a> Messages<'a> {
         };
         let columns = fields.iter().map(column).collect();
         let projection = Box::new(Projection::new(&fields));
-        Self { fields, rows: 0, columns, payloads: Vec::new(), encodings: Vec::new(), projection }
+        let (payloads, encodings, repeated_claims) = Default::default();
+        Self { fields, rows: 0, columns, payloads, encodings, repeated_claims, projection }
     }
 
     /// Like [`new`](Self::new), for a chain in which all filters are components. Properties are copied once
@@ -147,7 +152,7 @@ impl<'a> Messages<'a> {
         // Collecting in place reuses the allocation with a different lifetime.
         let encodings = encodings.into_iter().map(|_| Encoding::default()).collect();
         let columns = columns.into_iter().map(Column::recycle).collect();
-        Messages { fields, rows: 0, columns, payloads, encodings, projection }
+        Messages { fields, rows: 0, columns, payloads, encodings, repeated_claims: Vec::new(), projection }
     }
 
     /// Returns the fields in column order.

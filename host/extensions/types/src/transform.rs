@@ -4,6 +4,7 @@ use bytes::Bytes;
 use weir_schema::decode::Format;
 
 use crate::Finding;
+use crate::message::SOURCE_PROPERTY;
 use crate::{CallFailure, MessageFilter, Messages, RuleMatches, TopicSchemas, Verdict};
 
 /// Changes the payloads and properties of messages. An instance belongs to one worker.
@@ -42,7 +43,7 @@ pub trait MessageTransform: Send {
 pub struct Rewrite {
     /// The new payload.
     pub payload: Option<Bytes>,
-    /// Whether the message loses all its own properties.
+    /// Whether the message loses all its own properties, except its claims.
     pub clears_properties: bool,
     /// Properties to set, or with `None` to remove. The last one with a name counts.
     pub properties: Vec<(String, Option<String>)>,
@@ -66,10 +67,15 @@ impl Rewrite {
         self.clears_properties || !self.properties.is_empty()
     }
 
+    /// Returns whether a property is removed unless it is set. Without its claims, a further copy would escape their bindings.
+    pub(crate) fn clears(&self, name: &[u8]) -> bool {
+        self.clears_properties && name != SOURCE_PROPERTY.as_bytes()
+    }
+
     /// Returns the value of a property afterwards, given the one before.
     pub fn property<'a>(&'a self, name: &str, before: Option<&'a str>) -> Option<&'a str> {
         let changed = self.properties.iter().rfind(|(other, _)| other == name);
-        changed.map_or(before.filter(|_| !self.clears_properties), |(_, value)| value.as_deref())
+        changed.map_or(before.filter(|_| !self.clears(name.as_bytes())), |(_, value)| value.as_deref())
     }
 
     /// Returns all properties afterwards, given those before.
@@ -90,7 +96,7 @@ impl Rewrite {
     ) -> Vec<(&'a str, &'a str)> {
         let changed: hashbrown::HashMap<_, _> =
             self.properties.iter().map(|it| (it.0.as_bytes(), it)).collect();
-        let kept = before.filter(|(name, _)| !self.clears_properties && !changed.contains_key(*name));
+        let kept = before.filter(|(name, _)| !self.clears(name) && !changed.contains_key(*name));
         let mut all = Vec::from_iter(kept.map(|(_, read)| read()));
         let kept = all.len();
         all.extend(

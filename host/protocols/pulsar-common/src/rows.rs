@@ -21,6 +21,11 @@ pub(crate) fn append_rows<'a>(
         let lists: Vec<Vec<(&str, &str)>> =
             messages().map(|message| deduplicated_properties(&message)).collect();
         view.fill_properties(first, lists.iter().map(Vec::as_slice));
+        for (row, (message, list)) in (first..).zip(messages().zip(&lists)) {
+            if list.len() < message.property_count() {
+                view.keep_repeated_claims(row, message.properties());
+            }
+        }
     } else {
         view.fill_properties(first, messages().map(BorrowedProperties));
     }
@@ -67,8 +72,7 @@ impl<'a> Properties<'a> for BorrowedProperties<'a> {
     }
 }
 
-/// Returns the properties of a message, keeping the last value of a duplicate name as Pulsar's clients do.
-/// They never send duplicates, but other producers may.
+/// Returns the properties of a message, keeping the last value of a duplicate name as Pulsar's Java client does.
 fn deduplicated_properties<'a>(message: &Message<'a>) -> Vec<(&'a str, &'a str)> {
     let mut properties: Vec<(&str, &str)> = message.properties().collect();
     properties.reverse();

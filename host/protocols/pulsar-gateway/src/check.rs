@@ -1,5 +1,6 @@
 //! The Pulsar part of `weir gateway check`. It changes nothing in the cluster.
 
+mod copies;
 pub(crate) mod survey;
 mod verification;
 

@@ -40,6 +40,12 @@ pub struct Binding {
     /// The roles to which a required binding does not apply.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub except_roles: Vec<String>,
+    /// Patterns of further topics that hold copies of a required binding's messages. It changes the copies there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copies_in: Vec<String>,
+    /// Patterns of topics that hold no such copies, so that a message is delivered there whatever source it claims.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub no_copies_in: Vec<String>,
     /// Which value its filters mean, if `weir.Redact` changes one that they read: `original` or `output`. Without it,
     /// such a filter does not run.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -33,6 +33,8 @@ pub struct SubscriptionSummary {
     pub paused_code: Option<ErrorCode>,
     /// The role that it serves, if one is recorded. It is empty for clients without a role.
     pub role: Option<String>,
+    /// The required bindings of the topic from which that role is exempt.
+    pub exempt_from: Vec<String>,
     /// What needs attention, on any instance.
     pub attention: Vec<Notice>,
 }

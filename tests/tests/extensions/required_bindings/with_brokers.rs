@@ -7,3 +7,4 @@ mod marker;
 mod preview;
 mod roles;
 mod schemas;
+mod views;

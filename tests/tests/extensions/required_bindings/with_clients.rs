@@ -9,6 +9,7 @@ pub(crate) mod roles;
 mod routes;
 pub(crate) mod schemas;
 pub(crate) mod shop;
+pub(crate) mod views;
 mod wire;
 
 use std::path::PathBuf;

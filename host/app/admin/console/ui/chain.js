@@ -16,6 +16,9 @@ export const groupRule = (binding) =>
     ? "This binding applies to every consumer of the group, after its own tags, SQL92 expression or class."
     : "This binding applies only to consumers that subscribe with a class filter which weir does not have. Tag and SQL92 subscriptions bypass it.";
 
+/** The step that runs the required bindings of each copy's sources. It is no extension. */
+const COPIES = "weir.Copies";
+
 /** The height of the whole stream, in units of the drawing. */
 const DEPTH = 72;
 const DIVERTED = /** @type {const} */ ([
@@ -91,9 +94,13 @@ export function chainDiagram({ messages, accepted }, steps) {
         h(
           "div",
           "row",
-          link(step.class, href("extension", { class: step.class, scope: step.scope })),
-          step.source === "consumer" && badge("set by consumer"),
-          step.required && badge(`required: ${step.required}`),
+          step.class === COPIES
+            ? "Required bindings of copies"
+            : [
+                link(step.class, href("extension", { class: step.class, scope: step.scope })),
+                step.source === "consumer" && badge("set by consumer"),
+                step.required && badge(`required: ${step.required}`),
+              ],
         ),
         configSummary(step.config),
       ),

@@ -20,6 +20,7 @@ function subscriptionCard(session, topic, subscription) {
     target,
     badges: [
       role && badge(`role: ${role}`),
+      subscription["exempt-from"].map((binding) => badge(`exempt from ${binding}`)),
       !!quarantined && badge(`${count(quarantined)} quarantined`, "warn"),
       type && badge(type),
       badge(plural(consumers, "consumer"), consumers ? "good" : "plain"),

@@ -132,7 +132,10 @@ async fn list(
     for (name, row) in &mut all {
         row.summary.role = roles.remove(name);
         row.summary.paused.iter_mut().for_each(|reason| access.screen_pause(row.summary.paused_code, reason));
-        let Some(activity) = admin.bindings.activity(&topic, name) else { continue };
+        let role = row.summary.role.as_deref();
+        row.summary.exempt_from =
+            admin.bindings.policy(&topic, role).exemptions().map(ToString::to_string).collect();
+        let Some(activity) = admin.bindings.activity_for(&topic, name, role) else { continue };
         let required = activity.filters.iter().take(activity.required.len());
         let bound = required.chain(activity.binding.iter().flat_map(|binding| &binding.filters));
         row.summary.filters = bound.map(|filter| filter.class.to_string()).collect();

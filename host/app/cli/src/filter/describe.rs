@@ -49,11 +49,13 @@ pub(super) fn describe_id(binding: &Binding) -> String {
 }
 
 fn exceptions(binding: &Binding) -> String {
-    if binding.except_roles.is_empty() {
-        String::new()
-    } else {
-        format!(", except {}", binding.except_roles.join(", "))
-    }
+    let lists = [
+        ("except", &binding.except_roles),
+        ("copies in", &binding.copies_in),
+        ("no copies in", &binding.no_copies_in),
+    ];
+    let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
+    Vec::from_iter(lists.map(|(label, items)| format!(", {label} {}", items.join(", ")))).concat()
 }
 
 /// Returns the command or instruction that removes a binding.

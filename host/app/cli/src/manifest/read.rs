@@ -417,6 +417,8 @@ impl<'a> Item<'a> {
             required: self.text("required")?,
             sees: self.text("sees")?,
             except_roles: self.get("except-roles", "a list of roles", texts)?.unwrap_or_default(),
+            copies_in: self.get("copies-in", "a list of patterns", texts)?.unwrap_or_default(),
+            no_copies_in: self.get("no-copies-in", "a list of patterns", texts)?.unwrap_or_default(),
             ..Binding::default()
         })
     }

@@ -126,8 +126,11 @@ fn to_toml(manifest: &Manifest) -> String {
         ];
         tables.push(table("[[tables]]", pairs));
     }
-    for binding @ Binding { all_consumers, required, except_roles, .. } in &manifest.bindings {
+    for binding @ Binding { all_consumers, required, .. } in &manifest.bindings {
         let optional = |key, value: &Option<String>| value.as_ref().map(|value| text(key, value));
+        let list = |key: &str, items: &[String]| {
+            (!items.is_empty()).then(|| format!("{key} = {}", Value::from(items.to_vec())))
+        };
         let filters =
             binding.filters.iter().map(|it| format!("    {},\n", filter(it))).collect::<Vec<_>>().concat();
         tables.push(table(
@@ -138,8 +141,9 @@ fn to_toml(manifest: &Manifest) -> String {
                 optional("pattern", &binding.pattern),
                 optional("group", &binding.group),
                 optional("subscription", &binding.subscription),
-                (!except_roles.is_empty())
-                    .then(|| format!("except-roles = {}", Value::from(except_roles.clone()))),
+                list("except-roles", &binding.except_roles),
+                list("copies-in", &binding.copies_in),
+                list("no-copies-in", &binding.no_copies_in),
                 Some(format!("filters = [\n{filters}]")),
                 optional("sees", &binding.sees),
                 optional("on-failure", &binding.on_failure),
@@ -199,6 +203,7 @@ mod tests {
         for mut sent in [
             json!({ "topic": "persistent://a/b/t", "subscription": "s", "sees": "output" }),
             json!({ "pattern": "a/.*", "required": "pii", "except-roles": ["billing"] }),
+            json!({ "pattern": "a/.*", "required": "pii", "copies-in": [r"b/c/d\.e"], "no-copies-in": ["b/.*"] }),
             json!({ "group": "T@G", "all-consumers": true }),
         ] {
             sent["filters"] = json!([{ "class": "a.B", "config": { "n": 1 } }]);

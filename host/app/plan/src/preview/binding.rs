@@ -86,6 +86,13 @@ impl Review {
                 other.scope()
             ));
         }
+        if instance.bindings.is_known_view(binding) {
+            self.findings.push(Advice(
+                "a transform for one subscription protects nothing, because any other subscription gets the original; to \
+                 hide fields, use a required binding"
+                    .to_owned(),
+            ));
+        }
         if !binding.except_roles.is_empty() && !instance.has_authentication {
             self.findings.push(Advice(
                 "authentication is off, so a consumer may have no role, and is then not exempt".to_owned(),
@@ -273,9 +280,9 @@ impl Tally {
             let advice = if self.topics.len() > 1 {
                 ", or set \"optional\": true if only other topics have it"
             } else {
-                ""
+                ", or set \"optional\": true if it is rare"
             };
-            warnings.push(Advice(format!("{}{advice}", unmatched(&rule.text, messages))));
+            warnings.push(Effect(format!("{}{advice}", unmatched(&rule.text, messages))));
         }
         warnings
     }

@@ -160,12 +160,12 @@ impl Affected {
             let topic = TopicName::new("any").ok()?;
             let binding = Binding {
                 target: Target::Topic(topic.clone()),
-                subscription: None,
                 all_consumers: false,
                 ..self.binding.clone()
             };
             let table = own_table(planned, binding).ok()?;
-            Some(table.chain_with(&topic, "", &table.policy(&topic, None), None)?.pin())
+            let subscription = self.binding.subscription.as_deref().unwrap_or_default();
+            Some(table.chain_with(&topic, subscription, &table.policy(&topic, None), None)?.pin())
         };
         self.pinned.get_or_init(pin).as_ref()
     }

@@ -145,16 +145,21 @@ impl Chains {
                         (unchecked.fields, unchecked.compared) = Default::default();
                     }
                     let rules = unchecked.rules.take();
+                    let mut around = [before, through, side.policy.clone()].map(pin);
+                    if own.has_view() {
+                        around[1].clone_from(&side.pinned);
+                    }
+                    let hides = is_new && own.transforms() && name.is_some();
                     probes.push(Probe {
                         unchecked,
                         id: id.clone(),
                         audience: index,
                         steps,
-                        around: [before, through, side.policy.clone()].map(pin),
+                        around,
                         properties: properties_read(own),
                         matches: Mutex::default(),
                         names: is_new.then(Mutex::default),
-                        leftovers: (is_new && own.transforms()).then(|| Mutex::new(Leftovers::new(rules))),
+                        leftovers: hides.then(|| Mutex::new(Leftovers::new(rules))),
                     });
                     examined
                         .tallies
@@ -327,6 +332,8 @@ fn effects(
         return Ok(effects);
     }
     let properties = Vec::from_iter(batch.properties());
+    // A view hides nothing.
+    let was_hidden = old.policy.applied().next().is_some();
     with_view(batch, &[Field::Payload, Field::Encoding].into(), |view| {
         for (number, (row, effect)) in (0..).zip(effects.iter_mut().enumerate()) {
             // Different edits can have the same result.
@@ -335,7 +342,7 @@ fn effects(
                 (rewrite.payload.as_ref().or(view.payload(number)), all)
             });
             effect.changes_content = before != after;
-            if effect.changes_content && before != full && new.delivers(effect.fates[1]) {
+            if was_hidden && effect.changes_content && before != full && new.delivers(effect.fates[1]) {
                 effect.reveals |= reveals(view, number, &properties[row], rewrites(row));
             }
         }

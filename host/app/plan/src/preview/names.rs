@@ -172,13 +172,24 @@ impl Names {
             let mut similar = self.similar(rule);
             // A list, such as `phones`, often stands beside a rare `phone`.
             similar.retain(|name| slips(rule, name.trim_suffix('s')) != Some(0));
+            similar.extend(self.without_cel_prefix(rule));
             similar
         })
     }
 
     /// Describes each rule that must match, but whose name the messages have only in another place.
     pub(super) fn misplaced<'a>(&self, steps: impl Iterator<Item = &'a RuleMatches>) -> Vec<String> {
-        describe_absent(steps, |rule| self.elsewhere(rule).into_iter().collect())
+        describe_absent(steps, |rule| {
+            self.elsewhere(rule).filter(|_| self.without_cel_prefix(rule).is_none()).into_iter().collect()
+        })
+    }
+
+    /// Returns the name that a rule has after `payload.`, which is CEL's word, unless the messages have such a field.
+    fn without_cel_prefix(&self, rule: &str) -> Option<&String> {
+        let rest = rule
+            .strip_prefix("payload")
+            .filter(|rest| rest.starts_with('.') && !self.0.contains_key("payload"))?;
+        self.0.keys().find(|name| slips(rest, name).is_some())
     }
 }
 

@@ -80,7 +80,7 @@ fn likely_mistake_gets_a_warning() {
         (None, bound(json!("demo.Missing")), Some("would pause")),
         // Transforms
         (None, pii(), None),
-        (None, mask("payload.email", 2), Some("there is \"email\"")),
+        (None, mask("ssn", 2), Some("ssn matches none")),
         (None, mask("region", 2), Some("there is \"property region\"")),
         (Some(bound(cel(IN_EU))), pii(), None),
         (Some(seeing("output", cel(OF_SHOP))), pii(), Some("newly reject 2 ")),
@@ -99,6 +99,8 @@ fn likely_mistake_gets_a_warning() {
 
 #[test]
 fn advice_is_no_objection() {
+    let rare = || required(redact(json!({ "path": "ssn", "action": "remove", "optional": true })));
+    let view = || with(bound(redact(json!({ "path": "email", "action": "remove" }))), "subscription", "s");
     for (planned, advice) in [
         (with(bound(cel("true")), "topic", "acme/shop/none"), "does not exist"),
         (bound(sql("test IS NULL")), "property \"test\""),
@@ -106,8 +108,9 @@ fn advice_is_no_objection() {
         (bound(cel("!has(payload.emails)")), "but there is payload.email"),
         (bound(cel("!has(payload.after)")), "no recent message has payload.after"),
         (bound(cel("properties.region >= '10000'")), "compared as text"),
-        (mask("ssn", 2), "matches none"),
-        (mask("ssn", 2), "changes none"),
+        (rare(), "matches none"),
+        (rare(), "changes none"),
+        (view(), "protects nothing"),
     ] {
         let preview = Site::with_orders(&[]).preview(&planned);
         assert_mentions(&preview.advice, Some(advice));
@@ -137,6 +140,29 @@ fn renamed_or_stricter_required_binding_is_no_objection() {
     assert_eq!(row(&site.preview(&rules(json!({ "fields": [phone] }))), "s").revealed.messages, 4);
     site.cluster.topic(TOPIC).entries.clear();
     assert_mentions(&site.preview(&stricter).unexamined, None);
+}
+
+#[test]
+fn rule_with_the_prefix_of_cel_needs_force_like_a_misspelt_one() {
+    for (path, meant) in
+        [("emial", true), ("payload.email", true), ("payload.emial", true), ("payload.ssn", false)]
+    {
+        let preview = Site::with_orders(&[]).preview(&mask(path, 2));
+        assert_mentions(&preview.misdirected, meant.then_some("there is \"email\""));
+    }
+    // Debezium has such a field.
+    let site = Site::with_orders(&[]);
+    site.cluster.topic(TOPIC).publish("order-4", "eu", &json!({ "payload": { "id": 1 } }));
+    assert_mentions(&site.preview(&mask("payload.email", 2)).misdirected, None);
+}
+
+#[test]
+fn removal_of_a_view_changes_messages_but_reveals_nothing() {
+    let view = with(bound(redact(json!({ "path": "email", "action": "remove" }))), "subscription", "s");
+    let removal = vec![Change::remove(binding(&view).id())];
+    let preview = Site::with_orders(&[view]).preview_changes(removal);
+    assert_eq!((row(&preview, "s").different, row(&preview, "s").revealed.messages), (3, 0));
+    assert_mentions(&preview.warnings, None);
 }
 
 #[test]

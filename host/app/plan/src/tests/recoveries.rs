@@ -63,7 +63,7 @@ impl Site {
 
     fn shown<'a>(&self, entry: u64) -> ShownEntry<'a> {
         let position = self.cluster.topic(TOPIC).at(entry);
-        ShownEntry { position, messages: 1, shown: None, offered: None, recovery: None }
+        ShownEntry { position, messages: 1, shown: None, offered: None, is_view: false, recovery: None }
     }
 
     fn consume(&self, entry: u64) {

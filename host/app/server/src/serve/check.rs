@@ -9,6 +9,7 @@
 //! | `state` | The store is initialised, readable and writable, and not behind a live instance; the errors that instances report |
 //! | `classes` | The plugin directory or the state has each class that a binding or the lister names, and it accepts each binding's configuration. Uploads are compiled for this. No filter reads a redacted value without saying which it means |
 //! | `pulsar.retention` | Each namespace that a binding names retains acknowledged messages |
+//! | `pulsar.copies` | In each namespace that a required binding names, no topic has recent messages that claim a source without being known to hold its copies, or to hold none |
 //! | `pulsar.service-url`, `pulsar.admin-url` | Each answers, and the first is not a Pulsar Proxy |
 //! | `pulsar.address` | Each broker's advertised Pulsar and admin address is allowed and reachable. Only allowed ones are contacted |
 //! | `pulsar.rights` | The brokers accept the gateway's credentials; its rights in each namespace that a binding names |
@@ -69,7 +70,9 @@ pub async fn run(config: &Config, host: Option<TemporaryHost>) -> anyhow::Result
             .filter(|binding| !in_file.contains(&binding.id()))
             .cloned(),
     );
+    let mut table = None;
     if let Some((state, host)) = state.zip(host) {
+        table = Some(Arc::clone(host.committer.bindings()));
         let (config, bindings) = (config.clone(), bindings.clone());
         let check = move || check_classes(&config, &state, &host, &bindings);
         findings.append(tokio::task::spawn_blocking(check).await?);
@@ -86,7 +89,11 @@ pub async fn run(config: &Config, host: Option<TemporaryHost>) -> anyhow::Result
     if config.is_pulsar_gateway() {
         let brokers_verify_tokens = config.gateway.pulsar_verifies_tokens && !config.authenticates();
         let assumptions = Assumptions { bindings: &bindings, brokers_verify_tokens, max_message_size };
-        findings.append(pulsar_gateway::survey(config, &security)?.check(&assumptions).await);
+        let survey = pulsar_gateway::survey(config, &security)?;
+        findings.append(survey.check(&assumptions).await);
+        if let Some(table) = table {
+            findings.append(survey.check_copies(&table).await);
+        }
     }
     if config.is_gateway() {
         let check = Check {

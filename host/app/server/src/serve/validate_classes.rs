@@ -120,7 +120,7 @@ impl ClassReport {
                     None => format!("bindings[{i}].filters.\"{class}\""),
                 };
                 let kind =
-                    if entry.required.is_some() { extensions.kind_of_step(class) } else { Kind::Filter };
+                    entry.clone().into_binding().map_or(Kind::Filter, |it| it.kind_of(class, extensions));
                 let fit = extensions.check_config(class, Some(kind), config.as_ref());
                 // An invalid class configuration has already been reported above.
                 if !matches!(&fit, ConfigCheck::Invalid(reason) if class_errors.contains(&rejected(reason))) {

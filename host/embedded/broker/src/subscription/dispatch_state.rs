@@ -167,6 +167,8 @@ pub(crate) struct DispatchState {
     remembering: Option<Box<Remembering>>,
     /// No acknowledgement of an earlier entry is remembered.
     remembered_from: Position,
+    /// The position after the last entry that a view has evaluated.
+    view_end: Position,
     pub quarantine: QuarantineState,
     pub pause: PauseState,
     halt: Option<Halt>,
@@ -214,6 +216,7 @@ impl DispatchState {
             history,
             remembering: None,
             remembered_from: previous_deliveries.uncertain_up_to.map_or(Position::MIN, next),
+            view_end: Position::MIN,
             pause: PauseState::default(),
             halt: None,
             masking: MaskingState::default(),

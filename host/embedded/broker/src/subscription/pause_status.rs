@@ -47,7 +47,7 @@ impl Subscription {
         if cache.generation != Some(generation) {
             let found = bindings.chain_to_deliver(
                 &self.topic.name,
-                &self.name,
+                (&self.name, self.durable),
                 &cache.audience.policy,
                 cache.source.filter().cloned(),
             );

@@ -52,6 +52,16 @@ impl ChainActivity {
 impl Bindings {
     /// Returns the chain of a subscription, or `None` if nothing filters it.
     pub fn activity(&self, topic: &TopicName, subscription: &str) -> Option<ChainActivity> {
+        self.activity_for(topic, subscription, None)
+    }
+
+    /// Like [`activity`](Self::activity), for a subscription that serves `role` unless a chain in use shows otherwise.
+    pub fn activity_for(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        role: Option<&str>,
+    ) -> Option<ChainActivity> {
         let subscriber = (Target::Topic(topic.base()), subscription.to_owned());
         let mut chains = self.live.of(subscriber.clone());
         let consumer_filter = chains.iter().find_map(|chain| chain.consumer_filter().cloned());
@@ -59,18 +69,22 @@ impl Bindings {
             .iter()
             .map(|chain| chain.policy())
             .find(|policy| self.table.load().has_policy(topic, policy));
-        let policy = served.cloned().unwrap_or_else(|| self.policy(topic, None));
+        let policy = served.cloned().unwrap_or_else(|| self.policy(topic, role));
         let current = self.chain_with(topic, subscription, &policy, consumer_filter)?;
         chains.retain(|chain| chain.has_same_filters(&current));
         let binding = self.chain(topic, subscription).map(|chain| Arc::clone(chain.binding()));
         let mut activity =
             ChainActivity::new((self, &subscriber), binding, current.binding().filters.clone(), &chains);
-        if current.covers_copies() {
-            activity.filters[0].config = None;
-        }
         activity.required =
             policy.applied().flat_map(|it| it.filters.iter().filter_map(|_| it.required.clone())).collect();
-        Some(activity)
+        // The step for copies belongs to no binding, and is of interest only once it has stopped a message.
+        if let Some(step) = current.copies_step().filter(|step| activity.counts.steps[*step].failed == 0) {
+            activity.filters.remove(step);
+            activity.required.remove(step);
+            activity.recent.remove(step);
+            activity.counts.steps.remove(step);
+        }
+        (!activity.filters.is_empty()).then_some(activity)
     }
 
     /// Returns the chain of a RocketMQ group, or `None` if it has no class filter.

@@ -21,14 +21,19 @@ impl Bindings {
         role_of: impl Fn(&TopicName, &str, &Policy) -> Option<String>,
     ) -> BTreeMap<String, Reason> {
         let (table, mut conflicts) = (self.table.load_full(), BTreeMap::new());
-        if !self.has_required() {
+        if !self.may_transform() {
             return conflicts;
         }
         let mut topics = BTreeSet::from_iter(known_topics.iter().map(TopicName::base));
         topics.extend(table.all.values().flat_map(|entry| entry.examples()));
         let patterns = Vec::from_iter(table.all.values().filter(|entry| entry.pattern.is_some()));
         let mut harmless = BTreeSet::new();
-        for topic in topics.iter().filter(|topic| !table.required_of(topic).is_empty()) {
+        let classes = self.extensions().snapshot();
+        let views = Vec::from_iter(table.all.values().filter(|entry| entry.binding.has_view(&classes)));
+        let is_transformed = |topic: &&TopicName| {
+            !table.required_of(topic).is_empty() || views.iter().any(|entry| entry.names(topic))
+        };
+        for topic in topics.iter().filter(is_transformed) {
             let policy = self.policy(topic, None);
             let is_own = |entry: &&Arc<Entry>| entry.pattern.is_none() && entry.names(topic);
             let own = table.all.range(super::key(&Target::Topic(topic.clone()), None)..).map(|(_, it)| it);

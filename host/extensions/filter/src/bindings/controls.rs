@@ -126,7 +126,7 @@ mod tests {
         let bindings = Bindings::new(Registry::with_builtins(crate::builtins()));
         let is_paused = |topic: &str, subscription: &str| {
             let topic = TopicName::new(topic).unwrap();
-            let chain = bindings.chain_to_deliver(&topic, subscription, &Policy::default(), None);
+            let chain = bindings.chain_to_deliver(&topic, (subscription, true), &Policy::default(), None);
             chain.is_some_and(|chain| chain.blocked == Some(PauseReason::ByOperator { by: "ops".to_owned() }))
         };
         let pause = Some(Pause { by: "ops".to_owned(), since: 1 });

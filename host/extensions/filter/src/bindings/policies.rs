@@ -71,17 +71,6 @@ impl Bindings {
         self.table.load().findings.note_copies_in(topic);
     }
 
-    /// Returns whether the target of a binding in the table is a topic, or matches it.
-    pub(crate) fn names(&self, binding: &Binding, topic: &TopicName) -> bool {
-        self.table.load().all.get(&binding.id()).is_some_and(|entry| entry.names(&topic.base()))
-    }
-
-    /// Like [`names`](Self::names), but a required binding also covers the retry and dead-letter topics of its own.
-    pub(crate) fn covers(&self, binding: &Binding, topic: &TopicName) -> bool {
-        let sources = if binding.required.is_some() { sources_of(topic) } else { Vec::new() };
-        sources.iter().chain([topic]).any(|it| self.names(binding, it))
-    }
-
     /// Like [`policy`](Self::policy), with the required bindings of all topics whose names, without their domain, start
     /// with `prefix`. The topics need not exist yet.
     pub fn policy_of_all_topics(&self, prefix: &str, role: Option<&str>) -> Policy {
@@ -111,7 +100,7 @@ impl Bindings {
     }
 
     /// Returns the bindings of a copy's source, without those that it could in turn bring along.
-    pub(crate) fn policy_of_source(&self, source: &TopicName) -> Policy {
+    pub fn policy_of_source(&self, source: &TopicName) -> Policy {
         Policy::of(self.table.load().required_of(source).into_iter(), None)
     }
 
@@ -143,7 +132,7 @@ impl Entry {
     }
 
     /// Returns whether it can cover a topic whose name, without its domain, starts with `prefix`.
-    fn may_cover(&self, prefix: &str) -> bool {
+    pub(super) fn may_cover(&self, prefix: &str) -> bool {
         match (&self.binding.target, &self.pattern) {
             (Target::Topic(topic), _) => topic.without_domain().starts_with(prefix),
             (_, pattern) => pattern.as_ref().is_some_and(|pattern| pattern.may_cover(prefix)),
@@ -181,7 +170,10 @@ impl BindingMap {
     fn holds_copies(&self, topic: &TopicName) -> bool {
         // Adding the step later makes consumers reconnect, and a non-persistent topic drops messages meanwhile.
         let cannot_wait = topic.domain() == Domain::NonPersistent && self.findings.had_exemptions();
-        holds_copies(topic) || cannot_wait || self.findings.has_copies_in(topic)
+        holds_copies(topic)
+            || cannot_wait
+            || self.findings.has_copies_in(topic)
+            || self.may_hold_known_copies(topic)
     }
 
     /// Returns the required bindings, last first.

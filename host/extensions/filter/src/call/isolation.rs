@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
-use weir_runtime::{LogContext, take_failure_reasons, take_last_warning, with_confidential_log};
+use weir_runtime::{LogContext, log_failure, take_failure_reasons, take_last_warning, with_confidential_log};
+use weir_schema::decode::Undecodable;
 use weir_tasks::panic_text;
 use weir_text::{ShellCommand, reason};
+use weir_types::message::SOURCE_PROPERTY;
 use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict, yield_cpu};
 
 use super::FilterCaller;
@@ -88,7 +90,22 @@ impl<'a> CallSequence<'a> {
         {
             self.conceal_reasons();
         }
+        if self.filter.is_transform() && self.filter.class().as_str() != crate::redact::CLASS {
+            self.check_outputs(rows);
+        }
         Ok(std::mem::take(&mut self.results))
+    }
+
+    /// Fails each message whose new payload a typed consumer could not decode, and keeps the claims of the others.
+    fn check_outputs(&mut self, rows: &[u32]) {
+        for (result, row) in self.results.iter_mut().zip(rows) {
+            let RowResult::Rewritten(rewrite) = result else { continue };
+            rewrite.properties.retain(|(name, _)| name != SOURCE_PROPERTY);
+            let Some(Undecodable(cause)) = self.messages.misfit_after(*row, rewrite) else { continue };
+            let reason = reason!("its output is not valid under the message's schema: {cause}");
+            log_failure(self.filter.class().as_str(), &self.filter.identity().version, &reason);
+            *result = RowResult::Failed(CallFailure::new(CallFailureKind::InvalidResponse, reason));
+        }
     }
 
     /// Leaves the reasons for failures to the class's log, which only its owner reads. They can quote a message, and

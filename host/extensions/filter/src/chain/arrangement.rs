@@ -1,37 +1,44 @@
 //! The order in which a chain's steps run, and the filters that cannot; see [`crate::footprint`].
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 
 use weir_registry::{ConfiguredExtension, Trial, Unavailable};
+use weir_schema::decode::PayloadRead;
 use weir_text::Reason;
 use weir_types::Messages;
 
 use super::{CallableFilter, Chain, PauseReason, Paused, Pinned};
 use crate::binding::OnFailure;
-use crate::footprint::{Conflict, Footprint, Link, arrange};
+use crate::footprint::{Arrangement, Conflict, Footprint, Link, arrange};
 
 type Steps = [Result<CallableFilter, Unavailable>];
 
 impl Chain {
     /// Returns the facts about each step, their order and their conflicts. A version on trial loses a fallback that
     /// would have a conflict.
-    pub(super) fn arrange(&self, steps: &mut Steps) -> (Vec<Link>, Vec<u8>, Vec<Conflict>) {
-        if self.required.is_empty() {
-            return (Vec::new(), (0..).take(steps.len()).collect(), Vec::new());
+    pub(super) fn arrange(&self, steps: &mut Steps, has_view: bool) -> (Vec<Link>, Arrangement) {
+        if self.required.is_empty() && !has_view {
+            return (
+                Vec::new(),
+                Arrangement { order: (0..).take(steps.len()).collect(), ..Arrangement::default() },
+            );
         }
         let links = self.links(steps, |called| &called.filter);
-        let (order, conflicts) = arrange(&Vec::from_iter(&links), &[]);
+        let mut arrangement = arrange(&Vec::from_iter(&links), &[]);
         if steps.iter().flatten().any(|called| called.trial.is_some()) {
             let earlier = self.links(steps, |called| {
                 let last_good = called.trial.as_ref().and_then(Trial::last_good);
                 last_good.filter(|it| !it.is_transform()).unwrap_or(&called.filter)
             });
-            for Conflict { step, .. } in arrange(&Vec::from_iter(&earlier), &[]).1 {
+            let of_fallbacks = arrange(&Vec::from_iter(&earlier), &[]);
+            arrangement.plain_reads.extend(of_fallbacks.plain_reads);
+            for Conflict { step, .. } in of_fallbacks.conflicts {
                 steps[step].iter_mut().for_each(|called| called.trial = None);
             }
         }
-        (links, order, conflicts)
+        (links, arrangement)
     }
 
     fn links(
@@ -40,8 +47,7 @@ impl Chain {
         version: impl Fn(&CallableFilter) -> &Arc<ConfiguredExtension>,
     ) -> Vec<Link> {
         let link = |(step, found): (usize, &Result<CallableFilter, Unavailable>)| {
-            let called =
-                found.as_ref().ok().filter(|it| !it.is_waived && (step > 0 || !self.covers_copies()));
+            let called = found.as_ref().ok().filter(|it| !it.is_waived && self.copies_step != Some(step));
             let binding = self.binding_of(step).cloned();
             let of_consumer = || self.consumer_filter.as_ref()?.sees();
             // Another version may read more. A redaction that fails on a message keeps it, whereas `discard` would not.
@@ -61,13 +67,23 @@ impl Chain {
 impl Pinned {
     /// Returns why each filter that reads a redacted value cannot run.
     pub(crate) fn conflicts(&self) -> impl Iterator<Item = &Reason> {
-        self.resolved.conflicts.iter().map(|conflict| &conflict.reason)
+        self.resolved.arrangement.conflicts.iter().map(|conflict| &conflict.reason)
     }
 
-    /// Returns whether a filter of this chain would have a conflict with a redaction of the `added` one.
-    pub(crate) fn conflicts_with(&self, added: &Self) -> bool {
-        let links = Vec::from_iter(added.resolved.links.iter().chain(&self.resolved.links));
-        !arrange(&links, &[]).1.is_empty()
+    /// Returns the arrangement of this chain if its step for copies ran these steps of other chains.
+    pub(crate) fn arrangement_with<'a>(
+        &'a self,
+        added: impl Iterator<Item = (&'a Self, Range<usize>)>,
+    ) -> Arrangement {
+        let (before, after) = self.resolved.links.split_at(self.chain().copies_step.unwrap_or(0));
+        let added = added.flat_map(|(chain, steps)| &chain.resolved.links[steps]);
+        arrange(&Vec::from_iter(before.iter().chain(added).chain(after)), &[])
+    }
+
+    /// Returns what a step reads that must be no record.
+    pub(crate) fn plain_reads(&self, step: u8) -> Vec<PayloadRead> {
+        let all = self.resolved.arrangement.plain_reads.iter();
+        all.filter(|(own, _)| *own == step).map(|(_, read)| read.clone()).collect()
     }
 
     /// Returns the order of the steps for a batch.
@@ -75,7 +91,7 @@ impl Pinned {
     /// # Errors
     /// Fails if a filter reads a redacted field by another name, which only the schemas of the messages show.
     pub(crate) fn order_for(&self, messages: &Messages<'_>) -> Result<Cow<'_, [u8]>, Paused> {
-        let (links, mut order) = (&self.resolved.links, Cow::from(&self.resolved.order));
+        let (links, mut order) = (&self.resolved.links, Cow::from(&self.resolved.arrangement.order));
         if links.iter().all(|link| link.sees.is_some() || link.footprint.payload().is_empty()) {
             return Ok(order);
         }
@@ -86,7 +102,7 @@ impl Pinned {
                 continue;
             }
             if let Some(Conflict { step, reason }) =
-                arrange(&Vec::from_iter(links), format.other_names()).1.pop()
+                arrange(&Vec::from_iter(links), format.other_names()).conflicts.pop()
             {
                 let id = self.resolved.filters[step].as_ref().map_or(0, |called| called.filter.id());
                 return Err(self.pause_on(id, Paused::unavailable(PauseReason::ReadsHidden { reason })));

@@ -1,6 +1,5 @@
 //! A chain whose filter versions are fixed for one batch.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -10,8 +9,7 @@ use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
 use weir_schema::decode::{Format, PayloadRead};
 use weir_table::scope::Lookups;
-use weir_types::message::PayloadPath;
-use weir_types::message::SOURCE_PROPERTY;
+use weir_types::message::{Claims, PayloadPath, claims_in};
 use weir_types::{ClassName, Field, Finding, MessageFilter, Messages, ReadName, RuleMatches, TopicSchemas};
 
 use super::absent::Wanted;
@@ -25,6 +23,7 @@ use crate::breaker::{RecentResults, SharedBreaker};
 use crate::call::RowResult;
 use crate::footprint::Footprint;
 use crate::recovery::PartitionRecovery;
+use crate::required::copies::NAME;
 
 /// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
 /// versions read. A version that is replaced in the meantime still finishes the batch.
@@ -52,6 +51,8 @@ pub(crate) enum FilterHealth {
 pub(crate) struct Step {
     pub(crate) on_failure: OnFailure,
     pub(crate) is_required: bool,
+    /// Whether it runs the required bindings of each copy's sources, instead of an extension.
+    pub(crate) is_for_copies: bool,
     /// Whether it sees what a required binding hides from some role, so that its errors must not be quoted.
     pub(crate) is_confidential: bool,
     /// Whether it gets the message as it was published.
@@ -84,10 +85,8 @@ impl Pinned {
 
     /// Returns whether a message with one of these lists of properties is a copy that brings required bindings along.
     pub fn adds_bindings(&self, properties: &[Vec<(&str, &str)>]) -> bool {
-        let sources = properties.iter().flatten().filter(|(name, _)| *name == SOURCE_PROPERTY);
-        let sources = BTreeSet::from_iter(sources.map(|(_, source)| *source));
-        self.chain.covers_copies()
-            && sources.into_iter().any(|source| self.chain.added_policy(source).is_some())
+        let sources = Claims::from_iter(properties.iter().flat_map(|properties| claims_in(properties)));
+        self.chain.covers_copies() && sources.iter().any(|source| self.chain.adds_bindings(source))
     }
 
     /// Returns whether the chain is required only because of copies, and would otherwise deliver an entry that cannot
@@ -160,13 +159,18 @@ impl Pinned {
         self.chain.consumer_filter.is_some()
     }
 
-    /// Returns whether required bindings apply. A verdict from before they did is then void, and no part of a message
-    /// may be sent without one.
-    pub fn is_required(&self) -> bool {
-        !self.chain.required.is_empty()
+    /// Returns whether required bindings or a view apply. A verdict from before they did is then void, and no part of a
+    /// message may be sent without one.
+    pub fn may_rewrite(&self) -> bool {
+        !self.chain.required.is_empty() || self.resolved.has_view
     }
 
-    /// Returns whether the chain has a transform, so that a message must be evaluated each time it is prepared.
+    /// Returns whether the subscription's own binding has a transform.
+    pub fn has_view(&self) -> bool {
+        self.resolved.has_view
+    }
+
+    /// Returns whether the chain has a transform that it can call.
     pub fn transforms(&self) -> bool {
         self.resolved.transforms
     }
@@ -176,7 +180,9 @@ impl Pinned {
         let filters = (0..)
             .zip(&self.resolved.filters)
             .filter_map(|(index, it)| Some((index, &it.as_ref().ok()?.filter)));
-        let (index, filter) = filters.filter(|(_, filter)| filter.is_transform()).last()?;
+        let is_for_copies = |index: u8| self.chain.copies_step == Some(index.into());
+        let (index, filter) =
+            filters.filter(|(index, filter)| filter.is_transform() || is_for_copies(*index)).last()?;
         Some((index, filter.class().clone(), Arc::clone(filter.identity())))
     }
 
@@ -190,6 +196,7 @@ impl Pinned {
         Step {
             on_failure: self.chain.on_failure_of(index),
             is_required,
+            is_for_copies: self.chain.copies_step == Some(index),
             is_confidential: is_required
                 || sees_original
                 || self.chain.policy.all().any(|(_, is_exempt)| is_exempt),
@@ -237,7 +244,9 @@ impl Pinned {
 
     fn built_in(&self) -> impl Iterator<Item = Box<dyn MessageFilter>> {
         let filters = self.resolved.filters.iter().flatten().map(|called| &called.filter);
-        filters.filter(|filter| filter.is_built_in()).filter_map(|filter| filter.filter().ok())
+        let is_callable =
+            |filter: &&Arc<ConfiguredExtension>| filter.is_built_in() && !Arc::ptr_eq(filter, &NAME);
+        filters.filter(is_callable).filter_map(|filter| filter.filter().ok())
     }
 
     /// Returns the subscription name.
@@ -349,12 +358,15 @@ impl Pinned {
     /// never be reached, so a single failure counts for less there.
     pub(crate) fn health(&self) -> FilterHealth {
         let now = Instant::now();
-        let healths = self.resolved.order.iter().enumerate().map(|(index, step)| {
+        let healths = self.resolved.arrangement.order.iter().enumerate().map(|(index, step)| {
             let (called, breaker) = self.filter_at(*step);
             let Ok(CallableFilter { filter, is_waived: false, .. }) = called else {
                 return FilterHealth::Healthy;
             };
-            if self.is_disabled(filter) || breaker.remaining_backoff(filter.id(), now).is_some() {
+            if Arc::ptr_eq(filter, &NAME)
+                || self.is_disabled(filter)
+                || breaker.remaining_backoff(filter.id(), now).is_some()
+            {
                 return FilterHealth::Healthy;
             }
             let has_failed = breaker.failures(filter.id()).is_some_and(|breaker| match index {
@@ -439,8 +451,8 @@ impl Pinned {
             self.chain.extensions.count_lookups(lookups);
         }
         let published = published.filter(|_| !self.chain.has_copies);
-        let steps =
-            self.chain.trends().iter().zip(&counts.steps).enumerate().skip(self.chain.covers_copies().into());
+        let steps = self.chain.trends().iter().zip(&counts.steps).enumerate();
+        let steps = steps.filter(|(index, _)| self.chain.copies_step != Some(*index));
         for (index, (trend, verdicts)) in steps.filter(|(_, (_, verdicts))| verdicts.messages > 0) {
             let matches = matches.iter().find(|(step, _)| *step == index).map(|(_, matches)| matches);
             let lookups = lookups.iter().find(|(step, _)| *step == index).map(|(_, lookups)| lookups);

@@ -55,7 +55,7 @@ impl Chain {
             FilterVersion {
                 class: filter.class.clone(),
                 identity: called.map(|called| Arc::clone(called.identity())),
-                setting: (step > 0 || !self.covers_copies()).then(|| Arc::new(setting)),
+                setting: (self.copies_step != Some(step)).then(|| Arc::new(setting)),
             }
         });
         versions.collect()

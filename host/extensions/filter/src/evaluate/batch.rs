@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use weir_registry::{ConfiguredExtension, Unavailable};
 use weir_schema::decode::PayloadRead;
-use weir_types::{CallFailure, CallFailureKind, Messages, TopicName};
+use weir_types::message::Claims;
+use weir_types::{CallFailure, CallFailureKind, Messages};
 
 use super::tally::{Exception, Tally};
 use crate::binding::OnFailure;
@@ -18,8 +19,8 @@ pub(super) struct Batch<'a> {
     /// The filter that is running, and the parts of the payload that it reads in the output of earlier steps.
     step: Step,
     payload_reads: &'a [PayloadRead],
-    /// The rows of the copies, by their source.
-    pub(super) copies: Vec<(TopicName, Vec<u32>)>,
+    /// The rows of the copies, by their claims.
+    pub(super) copies: Vec<(Claims, Vec<u32>)>,
     /// The rows whose reject by the running filter is a failure, in order.
     pub(super) doubtful: Vec<u32>,
     pub(super) rewrites: Rewrites,
@@ -37,13 +38,18 @@ impl<'a> Batch<'a> {
     /// # Errors
     /// See [`Pinned::copies`].
     pub(super) fn new(view: &Messages<'_>, first: u32, chain: &Pinned) -> Result<Self, Paused> {
+        Ok(Self { copies: chain.copies(view)?, ..Self::without_copies(view, first, chain) })
+    }
+
+    /// Returns a batch in which claims have no effect.
+    pub(super) fn without_copies(view: &Messages<'_>, first: u32, chain: &Pinned) -> Self {
         let messages = view.len();
         let rows = (first..u32::try_from(messages).expect("batch size fits in u32")).collect();
         let outcomes = vec![Outcome::Accept; messages];
-        Ok(Self {
+        Self {
             step: chain.step(0),
             payload_reads: &[],
-            copies: chain.copies(view)?,
+            copies: Vec::new(),
             doubtful: Vec::new(),
             rewrites: Rewrites::default(),
             first: first as usize,
@@ -51,7 +57,7 @@ impl<'a> Batch<'a> {
             rows,
             decided_by: Vec::new(),
             tally: Tally::new(),
-        })
+        }
     }
 
     /// Goes on to the filter with this index.

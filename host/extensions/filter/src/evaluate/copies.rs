@@ -1,106 +1,155 @@
-//! The step that runs the required bindings of each copy's source; see [`crate::required::copies`].
+//! The step that runs the required bindings of each copy's sources; see [`crate::required::copies`].
 //!
-//! Any producer can name any source. So those bindings can only change a message or fail it, and their failures open no
-//! circuit breaker. Their reasons are not shown, because they may be another tenant's.
+//! Any producer can claim any source. So those bindings never reject a message, and change it only on a topic that is known
+//! to hold copies. The reasons of their failures are not shown, because they may be another tenant's.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 
 use weir_types::message::SOURCE_PROPERTY;
-use weir_types::{CallFailure, CallFailureKind, Messages, Rewrite};
+use weir_types::{CallFailure, CallFailureKind, Messages, Rewrite, TopicName};
 
 use super::batch::Batch;
+use super::weigh::check_plain;
 use super::{StepVerdict, Worker};
+use crate::binding::MAX_FILTERS;
+use crate::bindings::copies::ways_to_state_copies;
 use crate::call::RowResult;
 use crate::chain::Pinned;
-use crate::chain::copies::Worth;
+use crate::chain::copies::Added;
 
-fn failure(reason: &str) -> RowResult {
-    let reason =
-        format!("the required bindings of the topic in its property {SOURCE_PROPERTY} apply, and {reason}");
-    RowResult::Failed(CallFailure::new(CallFailureKind::Error, reason))
-}
-
-/// Corrects the `results` of a step on copies by [what they are worth](Worth).
-pub(super) fn weigh_copies((chain, step): (&Pinned, u8), batch: &mut Batch<'_>, results: &mut [RowResult]) {
-    batch.doubtful.clear();
-    for (source, rows) in &batch.copies {
-        let worth = chain.worth(step, source);
-        for row in rows {
-            let Some(result) = batch.rows.binary_search(row).ok().and_then(|at| results.get_mut(at)) else {
-                continue;
-            };
-            match (worth, &result) {
-                (Worth::Void, _) | (Worth::Waived, RowResult::Reject | RowResult::Failed(_)) => {
-                    *result = RowResult::Accept;
-                }
-                (Worth::Doubtful, _) => batch.doubtful.push(*row),
-                (Worth::Counts | Worth::Waived, _) => {}
-            }
-        }
-    }
-    batch.doubtful.sort_unstable();
+/// A copy that has passed the bindings so far.
+struct Passing {
+    row: u32,
+    /// Its place in the results.
+    at: usize,
+    /// Its changes, from the start of the chain.
+    rewrite: Rewrite,
 }
 
 impl Worker {
-    /// Replaces the `results` of a chain's step with this index, if that is the one for copies.
+    /// Returns the result of the step for copies on each row of a batch.
     pub(super) fn cover_copies(
         &mut self,
-        (chain, index): (&Pinned, u8),
+        chain: &Pinned,
         messages: &Messages<'_>,
-        rows: &[u32],
-        results: &mut [RowResult],
-    ) {
-        if index > 0 || !chain.chain().covers_copies() {
-            return;
-        }
-        let (mut by_source, sources) =
-            (BTreeMap::<_, Vec<_>>::new(), BTreeMap::from_iter(messages.sources()));
-        for (row, result) in rows.iter().zip(results).filter(|(_, result)| result.is_verdict()) {
-            *result = RowResult::Accept;
-            if let Some(source) = sources.get(row) {
-                by_source.entry(*source).or_default().push((*row, result));
+        batch: &Batch<'_>,
+    ) -> Vec<RowResult> {
+        let mut results = Vec::from_iter(batch.rows.iter().map(|_| RowResult::Accept));
+        let outer_matches = self.matches();
+        for (claims, rows) in &batch.copies {
+            let passing = |row: &u32| {
+                let at = batch.rows.binary_search(row).ok()?;
+                Some(Passing { row: *row, at, rewrite: batch.rewrites.of(*row as usize).clone() })
+            };
+            let mut copies = Vec::from_iter(rows.iter().filter_map(passing));
+            let all_added = if copies.is_empty() { Vec::new() } else { chain.chain().added(claims) };
+            let mut earlier_steps = Vec::new();
+            for added in &all_added {
+                let problems = match &added.steps {
+                    Ok((source_chain, steps)) => {
+                        earlier_steps.push((source_chain, steps.clone()));
+                        self.run_added(chain, added.is_known, &earlier_steps, messages, &mut copies)
+                    }
+                    Err(problem) => Err(problem.clone()),
+                };
+                let mut problems = problems.unwrap_or_else(|all| vec![Some(all); copies.len()]).into_iter();
+                copies.retain(|copy| {
+                    let Some(problem) = problems.next().flatten() else { return true };
+                    results[copy.at] = failure(added, chain.topic(), &problem);
+                    false
+                });
+            }
+            for copy in copies.into_iter().filter(|_| !all_added.is_empty()) {
+                results[copy.at] = RowResult::Rewritten(Box::new(copy.rewrite));
             }
         }
-        for (source, copies) in by_source {
-            let added = chain.chain().added_chain(source).and_then(|added| match added {
-                Some(added) if chain.conflicts_with(&added) => {
-                    Err("their redaction changes what this subscription's filter reads; let that filter say which value it sees".to_owned())
-                }
-                added => Ok(added),
-            });
-            match added {
-                Ok(None) => {}
-                Ok(Some(added)) => self.evaluate_copies(&added, messages, copies),
-                Err(reason) => copies.into_iter().for_each(|(_, result)| *result = failure(&reason)),
-            }
-        }
+        self.matches = outer_matches;
         chain.log_context().enter();
+        results
     }
 
-    fn evaluate_copies(
+    /// Runs the last of the `added` steps, and updates the changes of the copies. Returns why each cannot be delivered, if so.
+    ///
+    /// # Errors
+    /// Returns why none can.
+    fn run_added(
         &mut self,
-        added: &Pinned,
+        chain: &Pinned,
+        may_change: bool,
+        added: &[(&Pinned, Range<usize>)],
         messages: &Messages<'_>,
-        copies: Vec<(u32, &mut RowResult)>,
-    ) {
-        // The view has all properties in one field, and the chain may read each by its name.
-        let with_properties = |row: u32| {
-            let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), Some((*value).to_owned()));
-            let properties = messages.all_properties(row).unwrap_or_default().iter().map(owned).collect();
-            Rewrite { properties, ..Rewrite::default() }
-        };
-        let inputs = Vec::from_iter(copies.iter().map(|(row, _)| (*row, with_properties(*row))));
-        let view =
-            messages.rewritten_with(added.reads(), inputs.iter().map(|(row, rewrite)| (*row, rewrite)));
-        let outer = (self.rewrites(), self.matches());
-        let (verdicts, rewrites) = (self.evaluate_steps(added, &view), self.rewrites());
-        (self.rewrites, self.matches) = outer;
-        for (index, ((_, result), steps)) in copies.into_iter().zip(verdicts).enumerate() {
-            *result = match steps.iter().find(|verdict| **verdict != StepVerdict::Accepted) {
-                None => RowResult::Rewritten(Box::new(rewrites.of(index).clone())),
-                Some(StepVerdict::Failed(_)) => failure("they fail on it"),
-                Some(_) => failure("they do not accept it"),
-            };
+        copies: &mut [Passing],
+    ) -> Result<Vec<Option<String>>, String> {
+        if added.iter().map(|(_, steps)| steps.len()).sum::<usize>() > MAX_FILTERS {
+            return Err(format!("would make more than {MAX_FILTERS} classes run for its sources"));
         }
+        let arrangement = chain.arrangement_with(added.iter().cloned());
+        if !arrangement.conflicts.is_empty() {
+            return Err("conflicts with this subscription's other steps, because a filter would read a redacted value; let \
+                        that filter say which value it sees"
+                .to_owned());
+        }
+        let plain_reads = Vec::from_iter(arrangement.plain_reads.into_iter().map(|(_, read)| read));
+        let (source_chain, steps) = added.last().expect("a binding is added");
+
+        // The view has all properties in one field, and the source's chain may read each by its name.
+        let with_properties = |copy: &Passing| {
+            let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), Some((*value).to_owned()));
+            let properties =
+                messages.all_properties(copy.row).unwrap_or_default().iter().map(owned).collect();
+            (copy.row, Rewrite { properties, ..Rewrite::default() })
+        };
+        let inputs = Vec::from_iter(copies.iter().map(with_properties));
+        let view = messages
+            .rewritten_with(source_chain.reads(), inputs.iter().map(|(row, rewrite)| (*row, rewrite)));
+        source_chain.order_for(&view).map_err(|_paused| "cannot run now")?;
+        let mut batch = Batch::without_copies(&view, 0, source_chain);
+        for (index, copy) in copies.iter().enumerate() {
+            batch.rewrites.add(index, copy.rewrite.clone());
+        }
+        source_chain.log_context().enter();
+        let verdicts = self.run_steps(source_chain, steps.clone(), &view, &mut batch);
+
+        let judge = |(index, (copy, verdicts)): (usize, (&mut Passing, Vec<StepVerdict>))| {
+            let rewrite = batch.rewrites.of(index);
+            let problem = match verdicts.iter().find(|verdict| **verdict != StepVerdict::Accepted) {
+                Some(StepVerdict::Failed(_)) => "fails on it",
+                Some(_) => "does not accept it",
+                None if !may_change && !messages.has_same_result(copy.row, [&copy.rewrite, rewrite]) => {
+                    "would change it"
+                }
+                None if !plain_reads.is_empty() && check_plain(&plain_reads, messages, copy.row).is_err() => {
+                    "can change a record that a filter reads"
+                }
+                None => {
+                    if may_change {
+                        copy.rewrite.clone_from(rewrite);
+                    }
+                    return None;
+                }
+            };
+            Some(problem.to_owned())
+        };
+        Ok(copies.iter_mut().zip(verdicts).enumerate().map(judge).collect())
     }
+}
+
+/// `problem` says what the binding does. If the message may be no copy, the reason has the two ways to settle that.
+fn failure(
+    Added { binding, source, is_known, .. }: &Added,
+    topic: Option<&TopicName>,
+    problem: &str,
+) -> RowResult {
+    let topic = topic.map(TopicName::base).expect("only a Pulsar message has claims");
+    let is_near = source.namespace().tenant() == topic.namespace().tenant();
+    let name = binding.required.as_ref().filter(|_| is_near).map(ToString::to_string);
+    let mut reason = format!(
+        "its property {SOURCE_PROPERTY} names {}, whose required binding {}{problem}",
+        source.without_domain(),
+        name.as_ref().map_or_default(|name| format!("{name} ")),
+    );
+    if !is_known {
+        reason = format!("{reason}; {}", ways_to_state_copies(name.as_deref().unwrap_or("NAME"), &topic));
+    }
+    RowResult::Failed(CallFailure::new(CallFailureKind::Error, reason))
 }

@@ -1,6 +1,7 @@
 //! Dry-run evaluation, for diagnostics and probe messages. Nothing is delivered, acknowledged or counted, and
 //! failures do not open a circuit breaker.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -12,7 +13,6 @@ use weir_types::Messages;
 
 use super::Worker;
 use super::batch::Batch;
-use super::copies::weigh_copies;
 use crate::binding::OnFailure;
 use crate::breaker::{RecentResults, SharedBreaker};
 use crate::call::RowResult;
@@ -90,8 +90,9 @@ impl Worker {
             };
             let is_usable = !chain.is_disabled(filter);
             if takes_first || is_failing((filter, breaker)) {
-                let works = is_usable
-                    && batch.input().view(messages, |view| self.gets_verdict(filter, view, &batch.rows));
+                let works = step.is_for_copies
+                    || (is_usable
+                        && batch.input().view(messages, |view| self.gets_verdict(filter, view, &batch.rows)));
                 if works {
                     breaker.lock().record_probe_success(filter.id());
                 }
@@ -100,8 +101,8 @@ impl Worker {
             if remaining == 0 || (step.is_required && !is_usable) {
                 break;
             }
-            // Later filters may see only what a required one lets through.
-            if step.is_required {
+            // Later filters may see only what a required one lets through, and what a transform leaves.
+            if step.is_required || (filter.is_transform() && is_usable) {
                 batch.rows.drain(..batch.rows.len().saturating_sub(MAX_STEP_ROWS));
                 let results = self.call_uncounted((chain, index), filter, messages, &mut batch);
                 batch.apply(filter, index, OnFailure::Withhold, results);
@@ -118,13 +119,15 @@ impl Worker {
         messages: &Messages<'_>,
         batch: &mut Batch<'_>,
     ) -> Vec<RowResult> {
+        if chain.step(index.into()).is_for_copies {
+            return self.cover_copies(chain, messages, batch);
+        }
         let mut results = batch.input().view(messages, |view| {
             let call = |rows| self.caller.evaluate_uncounted(filter, view, rows).0;
             Vec::from_iter(batch.rows.chunks(MAX_STEP_ROWS).flat_map(call))
         });
         self.matches.extend(self.caller.matches.take().map(|matches| (index.into(), matches)));
-        weigh_copies((chain, index), batch, &mut results);
-        self.cover_copies((chain, index), messages, &batch.rows, &mut results);
+        self.weigh((chain, index), filter, messages, batch, &mut results);
         results
     }
 
@@ -150,8 +153,22 @@ impl Worker {
             Ok(batch) => batch,
             Err(paused) => return vec![vec![StepVerdict::Failed(paused.reason.to_string())]; messages.len()],
         };
+        let steps = self.run_steps(chain, 0..chain.versions().len(), messages, &mut batch);
+        self.rewrites = batch.rewrites;
+        steps
+    }
+
+    /// Runs some steps of a chain on a batch, and returns for each message the verdicts of those that it reaches.
+    pub(super) fn run_steps<'a>(
+        &mut self,
+        chain: &'a Pinned,
+        indexes: Range<usize>,
+        messages: &Messages<'_>,
+        batch: &mut Batch<'a>,
+    ) -> Vec<Vec<StepVerdict>> {
         let mut steps = vec![Vec::new(); messages.len()];
-        for (index, (callable, _breaker)) in (0..).zip(chain.filters()) {
+        for (index, (callable, _breaker)) in (0..).zip(chain.filters()).take(indexes.end).skip(indexes.start)
+        {
             let (step, rows) = (batch.begin(chain, index), &batch.rows);
             (self.caller.is_confidential, self.caller.matches) = (step.is_confidential, None);
             let results = match callable {
@@ -162,7 +179,7 @@ impl Worker {
                     RowResult::fail_all(rows, Failure::Hung { class: filter.class().clone() }.to_string())
                 }
                 Ok(CallableFilter { filter, .. }) => {
-                    self.call_uncounted((chain, index), filter, messages, &mut batch)
+                    self.call_uncounted((chain, index), filter, messages, batch)
                 }
             };
             for (row, result) in std::mem::take(&mut batch.rows).into_iter().zip(results) {
@@ -186,7 +203,6 @@ impl Worker {
                 });
             }
         }
-        self.rewrites = batch.rewrites;
         steps
     }
 
@@ -216,7 +232,7 @@ impl Worker {
             if batch.rows.is_empty() {
                 break;
             }
-            let Step { on_failure, is_confidential, .. } = batch.begin(chain, filter_index);
+            let Step { on_failure, is_confidential, is_for_copies, .. } = batch.begin(chain, filter_index);
             self.caller.is_confidential = is_confidential;
             let step = match callable {
                 Ok(called) if called.is_waived => continue,
@@ -226,7 +242,9 @@ impl Worker {
                     let (results, lookups) = scope::tracing(|| {
                         self.call_uncounted((chain, filter_index), filter, messages, &mut batch)
                     });
-                    if let Some(explanations) = self.explanations.as_mut().filter(|_| !has_unnamed_copy) {
+                    if let Some(explanations) =
+                        self.explanations.as_mut().filter(|_| !has_unnamed_copy && !is_for_copies)
+                    {
                         explanations.extend(
                             batch
                                 .input()

@@ -1,4 +1,5 @@
 mod conformance;
+mod copies;
 mod redaction;
 mod scale;
 mod slow_filters;

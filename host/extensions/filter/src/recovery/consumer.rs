@@ -30,6 +30,8 @@ pub struct ShownEntry<'a> {
     pub shown: Option<Arc<[u32]>>,
     /// Those, and the messages that this delivery has rejected, discarded or quarantined.
     pub offered: Option<Arc<[u32]>>,
+    /// Whether a view has evaluated it. The view may be the mistake, so its acknowledgement does not count.
+    pub is_view: bool,
     /// The recovery of the chain that has evaluated it.
     pub recovery: Option<&'a PartitionRecovery>,
 }
@@ -39,7 +41,7 @@ struct Pending {
     messages: u32,
     /// The messages that every delivery has shown, and that are not acknowledged. `None` stands for all.
     open: Option<Arc<[u32]>>,
-    /// False for what a recovery returns, because a client may acknowledge that unseen, as a duplicate.
+    /// False for a view, and for what a recovery returns, because a client may acknowledge that unseen, as a duplicate.
     is_remembered: bool,
     /// Whether it has been shown more than once.
     is_repeated: bool,
@@ -136,7 +138,7 @@ impl ConsumerAcks {
 
     /// Notes an entry that is sent to the consumer.
     pub fn show(&self, entry: ShownEntry<'_>) {
-        let ShownEntry { position, messages, shown, offered, recovery } = entry;
+        let ShownEntry { position, messages, shown, offered, is_view, recovery } = entry;
         let mut unacknowledged = self.unacknowledged.lock();
         if Some(position) < unacknowledged.forgotten_before {
             return;
@@ -146,7 +148,7 @@ impl ConsumerAcks {
         let pending = Pending {
             messages,
             open: shown,
-            is_remembered: !is_late && recovery.is_none_or(|recovery| position >= recovery.end),
+            is_remembered: !is_late && !is_view && recovery.is_none_or(|recovery| position >= recovery.end),
             is_repeated: false,
             has_other_copies: false,
             redeliveries: unacknowledged.redeliveries,

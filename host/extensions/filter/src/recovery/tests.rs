@@ -24,6 +24,7 @@ fn batch<'a>(entry: u64, shown: Option<&[u32]>) -> ShownEntry<'a> {
         messages: 4,
         shown: shown.map(Arc::from),
         offered: None,
+        is_view: false,
         recovery: None,
     }
 }

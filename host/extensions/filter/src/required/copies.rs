@@ -1,29 +1,31 @@
 //! The required bindings that a copy brings along.
 //!
-//! A client has one retry topic and one dead-letter topic for all topics of a consumer, and names each copy's source in
-//! the property `REAL_TOPIC`. On such a topic, any required binding may therefore apply to a message. The chain starts
-//! with one step for all of them, whose results [`Worker`](crate::Worker) supplies.
+//! A client has one retry topic and one dead-letter topic for all topics of a consumer, and each copy claims its source in
+//! the property `REAL_TOPIC`. On such a topic, any required binding may therefore apply to a message. The chain has one step
+//! for all of them, which [`Worker`](crate::Worker) performs.
 //!
-//! That step reads everything, so a topic gets it only for its name, or once a chain has met such a copy in it.
+//! That step reads everything, so a topic gets it only if it is known to hold copies, or once a chain has met one in it.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use parking_lot::RwLock;
-use serde_json::json;
 use tokio::sync::watch;
+use weir_registry::ConfiguredExtension;
 use weir_types::message::SOURCE_PROPERTY;
-use weir_types::{Field, TopicName};
+use weir_types::{ClassName, Field, TopicName};
 
 use super::RequiredName;
 use crate::binding::{Binding, FilterRef, Target};
 
-/// The binding of that step. Its class changes nothing, and gives the step a version and a circuit breaker that never opens.
+/// The name under which that step appears in decisions and failures.
+pub(crate) static NAME: LazyLock<Arc<ConfiguredExtension>> =
+    LazyLock::new(|| ConfiguredExtension::of_host(ClassName::new("weir.Copies").expect("valid class name")));
+
+/// What stands for the bindings of each copy in a [`Policy`](super::Policy).
 pub(crate) static STEP: LazyLock<Arc<Binding>> = LazyLock::new(|| {
-    let config =
-        json!({ "fields": [{ "property": SOURCE_PROPERTY, "action": "keep-last", "count": u32::MAX }] });
-    let filters = vec![FilterRef { class: crate::redact::class(), config: Some(config) }];
+    let filters = vec![FilterRef { class: NAME.class().clone(), config: None }];
     let required = RequiredName::try_from(SOURCE_PROPERTY.to_owned()).ok();
     Arc::new(Binding { required, ..Binding::new(Target::Pattern(".*".to_owned()), filters) })
 });

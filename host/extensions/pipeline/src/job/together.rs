@@ -17,7 +17,7 @@ impl<H: Hooks<Tag: Clone>> Job<'_, H> {
     /// Does what [`run`](Self::run) would do with the [split](Run::split) run.
     ///
     /// Returns `None`, without having called a filter, if the entries need tasks of their own. They do if there are too
-    /// many, if padding or a required binding may change them, during a recovery, if they [cannot be decoded
+    /// many, if padding or a transform may change them, during a recovery, if they [cannot be decoded
     /// together](crate::EntryDecoder::decode_run), or if one is older than the definition of its schema version.
     pub fn run_together(mut self, chain: &Pinned, run: &Run<H::Tag>) -> Option<BatchResult<H::Tag>> {
         if run.tags.len() > Run::<H::Tag>::MAX_ENTRIES

@@ -1,5 +1,6 @@
 //! The choice of a decoder, from a message's schema, the topic's latest schema and the operator's settings.
 
+mod fit;
 mod names;
 mod redactor;
 

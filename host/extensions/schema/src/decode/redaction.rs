@@ -7,6 +7,7 @@ mod effect;
 mod path;
 pub(super) mod place;
 pub(super) mod planner;
+mod records;
 pub(super) mod spelling;
 
 use serde_json::Value as Json;

@@ -10,7 +10,8 @@ use weir_listing::Listing;
 use weir_registry::Registry;
 use weir_runtime::Limits;
 
-use super::{Instance, Store, backdate, open_committer, topic};
+use super::{Instance, Store, backdate, object_name, open_committer, topic};
+use crate::peers::LEVEL;
 use crate::{Options, Overview, describe_failures};
 
 fn redaction(name: &str, action: &str) -> Binding {
@@ -18,6 +19,27 @@ fn redaction(name: &str, action: &str) -> Binding {
     let filters = json!([{ "class": "weir.Redact", "config": config }]);
     let binding = json!({ "topic": topic(name), "required": name, "filters": filters, "origin": "rest" });
     serde_json::from_value(binding).unwrap()
+}
+
+#[test]
+fn view_waits_for_the_upgrade_and_raises_the_format_while_it_is_bound() {
+    let store = Store::new();
+    let (a, b) = (instance(&store, false, &[]), instance(&store, false, &[]));
+    let view = Binding { required: None, subscription: Some("s".to_owned()), ..redaction("t", "remove") };
+    let format = || {
+        let stored = std::fs::read(store.path(&object_name(a.generation().unwrap()))).unwrap();
+        serde_json::from_slice::<serde_json::Value>(&stored).unwrap()["format"].clone()
+    };
+    b.report_as(&store, LEVEL - 1);
+    let refusal = a.put(view.clone()).unwrap_err().to_string();
+    assert!(refusal.contains("a transform for one subscription"), "{refusal}");
+    a.put(Binding { copies_in: vec!["a/b/c".to_owned()], ..redaction("u", "remove") }).unwrap();
+    assert_eq!(format(), 7);
+    b.state.0.report().unwrap();
+    a.put(view).unwrap();
+    assert_eq!(format(), 8);
+    a.unbind("t").unwrap();
+    assert_eq!(format(), 7);
 }
 
 fn instance(store: &Store, has_key: bool, in_file: &[Binding]) -> Instance {

@@ -2,10 +2,9 @@
 
 use weir_schema::decode::{Format, RawMessage};
 
-use super::{Field, Messages};
-
-/// The property in which a Pulsar client's copy for a retry or a dead letter names the topic of its original.
-pub const SOURCE_PROPERTY: &str = "REAL_TOPIC";
+#[cfg(doc)]
+use super::Field;
+use super::Messages;
 
 /// How the payload and the key of a message are to be read.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,14 +31,6 @@ impl<'a> Messages<'a> {
     /// Returns the encoding of each row, if that is read.
     pub fn encodings(&self) -> &[Encoding<'a>] {
         &self.encodings
-    }
-
-    /// Returns each row that names its source in the property [`SOURCE_PROPERTY`], if that is read.
-    pub fn sources(&self) -> impl Iterator<Item = (u32, &str)> {
-        let is_source = |field: &Field| matches!(field, Field::Property(name) if **name == *SOURCE_PROPERTY);
-        let column = self.fields().iter().position(is_source);
-        let rows = (0..).take(column.map_or(0, |_| self.len()));
-        rows.filter_map(move |row| Some((row, self.text(row, column?)?)))
     }
 
     /// Returns a message with its decoder. The batch must have the payload and the encoding, and the key if that is

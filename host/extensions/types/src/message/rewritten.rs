@@ -1,10 +1,11 @@
 //! Views of messages as transforms have changed them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_plugin_api::native::Slot;
+use weir_schema::decode::{RawMessage, Undecodable};
 
 use super::column::number_slot;
 use super::{Cell, Column, Field, Messages, PropertiesColumn};
@@ -65,6 +66,24 @@ impl Messages<'_> {
         view
     }
 
+    /// Returns why the new payload of a row is no value of its schema, unless the old one is none either.
+    pub fn misfit_after(&self, row: u32, rewrite: &Rewrite) -> Option<Undecodable> {
+        let (payload, (format, before)) = (rewrite.payload.as_ref()?, self.encoded(row).ok()?);
+        let stays_null = before.payload.is_none() && payload.is_empty();
+        let misfit = format.misfit(&RawMessage { payload: (!stays_null).then_some(payload), ..before })?;
+        format.misfit(&before).is_none().then_some(misfit)
+    }
+
+    /// Returns whether two sets of changes give a row the same payload and properties.
+    pub fn has_same_result(&self, row: u32, rewrites: [&Rewrite; 2]) -> bool {
+        let properties = self.all_properties(row).unwrap_or_default();
+        let [one, other] = rewrites.map(|rewrite| {
+            let properties = BTreeSet::from_iter(rewrite.all_properties(properties.iter().copied()));
+            (rewrite.payload.as_ref().or(self.payload(row)), properties)
+        });
+        one == other
+    }
+
     fn rewritten_properties<'b>(
         &'b self,
         rows: impl Iterator<Item = (u32, &'b Rewrite)>,
@@ -85,7 +104,7 @@ impl Messages<'_> {
 
 fn slot<'a>(field: &Field, before: Cell<'a>, rewrite: &'a Rewrite) -> Slot<'a> {
     let is_changed =
-        |name: &str| rewrite.clears_properties || rewrite.properties.iter().any(|it| it.0 == name);
+        |name: &str| rewrite.clears(name.as_bytes()) || rewrite.properties.iter().any(|it| it.0 == name);
     match field {
         Field::Property(name) if is_changed(name) => {
             rewrite.property(name, None).map_or(Slot::MISSING, Slot::text)

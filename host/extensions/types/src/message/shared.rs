@@ -79,7 +79,8 @@ impl SharedView {
         let has = |(index, field): (usize, &Field)| {
             let extract = || {
                 let max_bytes = self.rows * MAX_AVERAGE_CELL_BYTES;
-                (field.clone(), extracted.columns[index].freeze(max_bytes))
+                let has_all_values = !super::claims::is_claim(field) || extracted.repeated_claims.is_empty();
+                (field.clone(), extracted.columns[index].freeze(max_bytes).filter(|_| has_all_values))
             };
             let mut columns = self.columns.iter().map(|column| column.get_or_init(extract));
             columns.find(|(cached_field, _)| cached_field == field).is_some_and(|(_, cells)| cells.is_some())

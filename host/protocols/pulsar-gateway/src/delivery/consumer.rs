@@ -281,7 +281,8 @@ impl Consumer {
             let current = gateway.bindings.policy(&self.topic, self.admission.role.as_deref());
             self.is_outdated |= !self.admission.keeps(current, self.filtered.is_some());
             let policy = &self.admission.policy;
-            let chain = gateway.bindings.chain_to_deliver(&self.topic, name, policy, filter);
+            let subscription = (name.as_str(), self.admission.has_record);
+            let chain = gateway.bindings.chain_to_deliver(&self.topic, subscription, policy, filter);
             if let Some(chain) = &chain {
                 let subscription = self.admission.has_record.then_some(name.as_str());
                 gateway.bindings.observations().add_filtered(chain, &self.topic, subscription);

@@ -570,7 +570,7 @@ impl Queue {
             self.waiting.remove(&id);
             return self.fresh.push_front(id);
         }
-        // Under required bindings, the accepted messages have been evaluated again to assemble them.
+        // Under required bindings or a view, the accepted messages have been evaluated again to assemble them.
         let was_assembled = matches!(result.action, TaskAction::Deliver(_));
         if was_assembled {
             held.accepted.clear();

@@ -7,9 +7,11 @@ use weir_tests::pulsar_cluster::{self, PulsarCluster, TOKEN_KEY, sign};
 use weir_tests::reference::BrokerAddresses;
 use weir_tests::security::{Secrets, setting};
 use weir_tests::standalone::Standalone;
+use weir_tests::stock::Client;
 use weir_tests::weir::Home;
 
 use crate::cli::gateway_check::Report;
+use crate::driver::Driver;
 use crate::extensions::instances::{READY, run, wait_for_readiness};
 use crate::issuer::Issuer;
 
@@ -67,8 +69,17 @@ fn check_reports_each_broker_and_the_state() {
     let rules = r#"{"fields":[{"property":"email","action":"hash"}]}"#;
     run(&weir, &format!("filter bind --required pii --topic {namespace}/t weir.Redact --config {rules}"))
         .unwrap();
+    let mut producer = Driver::start(Client::Python, &weir.service_url());
+    for topic in ["letters", "t_dlq"] {
+        let claim = format!("copy\t.REAL_TOPIC=persistent://{namespace}/t");
+        producer.subscribe(&format!("{namespace}/{topic}"), topic, "");
+        producer.publish(&format!("{namespace}/{topic}"), "", &[&claim, "other"]);
+    }
+    drop(producer);
     let home = weir.stop().0.set("plugins.hash-key-file=");
-    Report::of(&home).has("error", "classes", "hash needs a key");
+    let report = Report::of(&home);
+    report.has("error", "classes", "hash needs a key").has("warning", "pulsar.copies", "/letters name");
+    assert!(!report.0.to_string().contains("t_dlq"), "{}", report.0);
     // Lookups in the bound namespace take the place of the list of brokers.
     let home = home.set("gateway.pulsar-allowed-brokers=['localhost']");
     wait_for_readiness(&home.try_listen().unwrap(), "is not in gateway.pulsar-allowed-brokers");

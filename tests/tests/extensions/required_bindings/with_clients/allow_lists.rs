@@ -71,7 +71,7 @@ pub(crate) fn check(mode: Mode) {
     shop.run(&["filter", "bind", "--topic", &letters, "--cel", "has(payload.items)"], 0);
     analyst.subscribe(&letters, "letters", "");
     analyst.publish(&letters, "", &[format!("{order}\t.REAL_TOPIC={topic}")]);
-    shop.expect_quarantined(&letters, "letters", "changes what this subscription's filter reads");
+    shop.expect_quarantined(&letters, "letters", "a filter would read a redacted value");
 
     let typed = shop.topic("typed");
     analyst.subscribe(&typed, "typed", "");

@@ -6,6 +6,7 @@ use weir_tests::stock::Client;
 
 use super::shop::{ANALYST, BILLING, Shop, TENANT_ADMIN, redact};
 use super::{MARKER, MASK, Mode};
+use crate::driver::Driver;
 use crate::extensions::shadow::with_clients::command;
 
 pub(crate) fn check(mode: Mode) {
@@ -13,6 +14,13 @@ pub(crate) fn check(mode: Mode) {
     let [orders, invoices, notes, eu] = ["orders", "invoices", "notes", "eu"].map(|name| shop.topic(name));
     let (retries, original) = (format!("{invoices}-b-RETRY"), json!({ "email": MARKER }).to_string());
     shop.require("pii", &orders, &redact(&json!([{ "path": "email", "action": "remove" }])));
+    let state = |binding: &str, option: &str, name: &str| {
+        shop.run(&["filter", "bind", "--required", binding, option, &shop.topic(name)], 0)
+    };
+    assert!(
+        state("pii", "--copies-in", "(invoices-b-RETRY|dead-letters|batched)")
+            .contains("except billing, copies in")
+    );
     let [mut analyst, mut billing] = [ANALYST, BILLING].map(|role| shop.client(Client::Java("4.2.4"), role));
 
     // The client names the retry topic after the first of its topics.
@@ -38,7 +46,6 @@ pub(crate) fn check(mode: Mode) {
     billing.publish(&spring, "", &[&original]);
     analyst.expect("spring", &["{}"]);
 
-    // The name of the topic does not matter.
     let (named, from) =
         (shop.topic("dead-letters"), |text: &str, source: &str| format!("{text}\t.REAL_TOPIC={source}"));
     analyst.subscribe(&named, "named", "");
@@ -55,20 +62,18 @@ pub(crate) fn check(mode: Mode) {
         command(&shop.weir, &["message", "peek", &named, "--as", ANALYST], 0).matches(MARKER).count(),
         1
     );
-    // Its consumers connect again when the first such copy arrives.
-    assert!(
-        (0..3).map(|_| analyst.receive("named")).find(|it| it.contains_key(".REAL_TOPIC")).unwrap()["payload"]
-            == "{}"
-    );
+    analyst.expect("named", &[&original, "{}"]);
     let batched = shop.topic("batched");
     let mut go = shop.client(Client::Go, BILLING);
     analyst.subscribe(&batched, "batched", "");
     go.publish(
         &batched,
         "\tbatch=2\tcompression=lz4",
-        &[from(&original, &orders), from(&original, &invoices)],
+        &[from(&original, &orders.replace("persistent", "topic")), from(&original, &invoices)],
     );
     analyst.expect("batched", &["{}", &original]);
+    check_unknown_topics(&shop, &mut analyst, &mut billing, &state);
+    check_second_claim(&shop, &state);
 
     // Any producer can name a source. That never loses or stops a message.
     let _ = shop.weir.register(MASK, &artifacts::read("mask", Form::Component)).ok();
@@ -85,6 +90,7 @@ pub(crate) fn check(mode: Mode) {
     let _ = shop.weir.put("/weir/v1/bindings", &discarding).ok();
     shop.require("missing", &shop.topic("missing"), &json!("demo.Missing"));
     let letters = shop.topic("a-DLQ");
+    state("notes", "--copies-in", "a-DLQ");
     analyst.subscribe(&letters, "letters", "");
     let copies = [
         from("foreign", foreign),
@@ -97,7 +103,7 @@ pub(crate) fn check(mode: Mode) {
     ];
     billing.publish(&letters, "", &copies);
     analyst.expect("letters", &["eu", "******", "last"]);
-    for reason in ["another tenant's class", "do not accept it", "cannot run now", "fail on it"] {
+    for reason in ["another tenant's class", "does not accept it", "cannot run now", "fails on it"] {
         shop.expect_quarantined(&letters, "letters", reason);
     }
     assert!(!shop.weir.log().concat().contains(MARKER));
@@ -110,6 +116,59 @@ pub(crate) fn check(mode: Mode) {
         let status =
             |path: &str| shop.call(TENANT_ADMIN, "POST", &format!("{path}/replication"), &clusters).status;
         assert_eq!([&other, &other.replace("/other", "/live")].map(|path| status(path).max(204)), [204, 403]);
+    }
+}
+
+/// On a topic that is not known to hold copies, a message arrives as it is, or not at all.
+fn check_unknown_topics(
+    shop: &Shop,
+    analyst: &mut Driver,
+    billing: &mut Driver,
+    state: &dyn Fn(&str, &str, &str) -> String,
+) {
+    let (topic, claim) = (shop.topic("receipts"), format!("\t.REAL_TOPIC={}", shop.topic("orders")));
+    let [receipt, plain] = [json!({ "email": MARKER }), json!({ "total": 1 })].map(|it| it.to_string());
+    billing.publish(&topic, "", &[format!("{receipt}{claim}"), format!("{plain}{claim}")]);
+    analyst.subscribe(&topic, "receipts", "\ttype=shared");
+    analyst.expect("receipts", &[&plain]);
+    let command = format!("weir filter bind --required pii --no-copies-in {}/live/receipts", shop.tenant);
+    shop.expect_quarantined(&topic, "receipts", &command);
+    shop.run(&["filter", "bind", "--required", "pii", "--topic", &topic, "--no-copies-in", "a/b/c"], 1);
+    state("pii", "--no-copies-in", "receipts");
+    analyst.subscribe(&topic, "later", "");
+    analyst.expect("later", &[&receipt, &plain]);
+
+    let foreign = json!({
+        "required": format!("own@{}", shop.tenant), "topic": shop.topic("own"), "copies-in": ["public/default/.*"],
+        "filters": [redact(&json!([{ "property": "a", "action": "remove" }]))],
+    });
+    assert_eq!(shop.call(TENANT_ADMIN, "PUT", "/weir/v1/bindings", &foreign).status, 403);
+}
+
+/// The Python client adds a claim for each dead-letter policy that a message passes.
+fn check_second_claim(shop: &Shop, state: &dyn Fn(&str, &str, &str) -> String) {
+    let [mut analyst, mut billing] = [ANALYST, BILLING].map(|role| shop.client(Client::Python, role));
+    let (topics, original) = (
+        ["leads", "leads_retry", "failed"].map(|name| shop.topic(name)),
+        json!({ "email": MARKER }).to_string(),
+    );
+    shop.require(
+        "leads",
+        &topics[0],
+        &json!({ "class": "weir.Redact", "config": { "allow": [], "allow-properties": [] } }),
+    );
+    state("leads", "--copies-in", "failed");
+    billing.publish(&topics[0], "", &[&original]);
+    for (step, [source, target]) in topics.array_windows().enumerate() {
+        let (reader, failing) = (format!("reader{step}"), format!("failing{step}"));
+        analyst.subscribe(target, &reader, "");
+        billing.subscribe(source, &failing, &format!("\ttype=shared\tdead-letters={target}"));
+        for _ in 0..2 {
+            billing.expect(&failing, &[&original]);
+            billing.run(&format!("refuse\tas={failing}\tpayload={original}"));
+        }
+        let letter = analyst.receive(&reader);
+        assert_eq!([&letter["payload"], &letter[".REAL_TOPIC"]], ["{}", &topics[0]], "{target}");
     }
 }
 

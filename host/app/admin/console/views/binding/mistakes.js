@@ -3,16 +3,16 @@
 import { isInvalid, sendJson } from "../../lib/api.js";
 import { reasonOf } from "../../lib/format.js";
 
-/** Refuses a transform outside a required binding.
+/** Refuses a transform in a binding that is neither required nor for one subscription.
  * @param {Binding} binding
  * @param {Extension[]} extensions */
-export function checkTransforms({ filters, required }, extensions) {
+export function checkTransforms({ filters, required, subscription }, extensions) {
   const isTransform = (/** @type {Filter} */ filter) =>
     extensions.some((it) => it.class === filter.class && !it.scope && it.kinds.includes("transform"));
   const transform = filters.find(isTransform);
-  if (transform && !required)
+  if (transform && !required && !subscription)
     throw new Error(
-      `${transform.class} is a transform. Choose a topic or a pattern, and enter a name under Required binding.`,
+      `${transform.class} is a transform. Choose a topic or a pattern, and enter a name under Required binding to hide fields, or under Subscription to change only what that one receives.`,
     );
 }
 

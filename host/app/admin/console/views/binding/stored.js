@@ -43,6 +43,8 @@ export function isSameBinding(a, b) {
           it.sees,
           it["all-consumers"] ?? false,
           it["except-roles"] ?? [],
+          it["copies-in"] ?? [],
+          it["no-copies-in"] ?? [],
         ]
       : null,
   );
@@ -70,6 +72,8 @@ export const bindingSummary = (binding) =>
           binding.sees && ` · sees the ${binding.sees}`,
           binding["all-consumers"] && " · all consumers",
           binding["except-roles"]?.length ? ` · except ${binding["except-roles"].join(", ")}` : null,
+          binding["copies-in"]?.map((pattern) => ` · copies in ${pattern}`),
+          binding["no-copies-in"]?.map((pattern) => ` · no copies in ${pattern}`),
         ),
       )
     : h("span", "muted", "No binding");

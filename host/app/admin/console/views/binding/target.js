@@ -17,9 +17,18 @@ const PRECEDENCE =
   "A subscription uses one binding: a topic's before a pattern's, and then its own before one for all.";
 
 const REQUIRED =
-  "A required binding applies to all subscriptions and readers, before their own binding. It may have transforms.";
+  "A required binding applies to all subscriptions and readers, before their own binding. Only this kind hides anything.";
 
-/** @typedef {Target & Pick<Binding, "except-roles" | "all-consumers">} Scope */
+/** @typedef {Target & Pick<Binding, "except-roles" | "copies-in" | "no-copies-in" | "all-consumers">} Scope */
+
+/** A pattern can have a comma, so each is on a line of its own.
+ * @param {string} label
+ * @param {string[]} patterns */
+function patternList(label, patterns = []) {
+  const lines = h("textarea", { rows: 2, placeholder: "One pattern on each line" }, patterns.join("\n"));
+  const read = () => lines.value.split("\n").flatMap((line) => line.trim() || []);
+  return { node: field(label, lines), read };
+}
 
 /** @param {Scope & { kind?: string }} params The initial values.
  * @param {"new" | "existing" | "lookup"} use The target identifies a binding, so an existing one keeps it. A lookup
@@ -43,6 +52,14 @@ export function targetEditor(params, use) {
   });
   const roles = input({ value: params["except-roles"]?.join(", "), placeholder: "role, …" });
   const [requiredField, rolesField] = [field("Required binding", required), field("Except for roles", roles)];
+  const copies = patternList("Further topics with its retries and dead letters", params["copies-in"]);
+  const noCopies = patternList("Topics without its copies", params["no-copies-in"]);
+  const copiesNode = h(
+    "details",
+    { open: !!(params["copies-in"] ?? params["no-copies-in"])?.length },
+    h("summary", "", "Copies in other topics"),
+    h("div", "stack", copies.node, noCopies.node),
+  );
   const coversAll = checkbox("All consumers of the group", params["all-consumers"]);
   coversAll.node.oninput = adapt;
   const isRequired = () => kind.value !== "group" && !!required.value.trim();
@@ -60,7 +77,7 @@ export function targetEditor(params, use) {
     name.placeholder = KINDS[kind.selectedIndex][2];
     subscriptionField.hidden = kind.value === "group" || isRequired();
     requiredField.hidden = kind.value === "group" || (isFixed && !required.value);
-    rolesField.hidden = !isRequired() || isLookup;
+    rolesField.hidden = copiesNode.hidden = !isRequired() || isLookup;
     coversAll.node.hidden = kind.value !== "group" || isLookup;
     nameField.hidden = name.disabled = isLookup && isRequired();
     hint.hidden = isLookup;
@@ -87,7 +104,12 @@ export function targetEditor(params, use) {
       [kind.value]: isTopic() ? fullTopic(typed) : typed,
       subscription:
         (!subscriptionField.hidden && typedName(subscription.value, params.subscription)) || undefined,
-      ...(isRequired() && { required: required.value.trim(), "except-roles": exceptRoles() }),
+      ...(isRequired() && {
+        required: required.value.trim(),
+        "except-roles": exceptRoles(),
+        "copies-in": copies.read(),
+        "no-copies-in": noCopies.read(),
+      }),
       ...(kind.value === "group" && coversAll.read() && { "all-consumers": true }),
     };
   }
@@ -102,6 +124,7 @@ export function targetEditor(params, use) {
       subscriptionField,
       requiredField,
       rolesField,
+      copiesNode,
       coversAll.node,
       hint,
     ),

@@ -85,9 +85,9 @@ pub(super) async fn dispatch_batch(
         state.record_metadata(keys, chunks);
         let now = Instant::now();
         // An unacknowledged message may have been accepted for an earlier consumer with another filter, or before a
-        // required binding. The result of a transform is not kept either, so a verdict on it must not release the
+        // required binding or a view. The result of a transform is not kept either, so a verdict on it must not release the
         // original once that binding is gone.
-        state.was_restricted |= chain.as_ref().is_some_and(Pinned::is_required);
+        state.was_restricted |= chain.as_ref().is_some_and(Pinned::may_rewrite);
         let reevaluates =
             chain.as_ref().is_some_and(|chain| chain.has_consumer_filter() || state.was_restricted)
                 || reads(Field::is_per_attempt);

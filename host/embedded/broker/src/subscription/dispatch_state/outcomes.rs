@@ -4,6 +4,7 @@ use tokio::time::Instant;
 use weir_filter::OnFailure;
 use weir_inspect::quarantine_row;
 use weir_pipeline::{Clearance, FilterStats, Indexes, OutboundEntry, TaskAction, WaitReason, WithholdCause};
+use weir_types::position::next;
 use weir_types::{MessagePosition, Position, QuarantineRow};
 
 use super::chunks::ChunkVerdict;
@@ -53,6 +54,9 @@ impl DispatchState {
         }
         if !result.waits.is_empty() && !self.keeps_order() {
             self.history.record_held_back(&mut self.version);
+        }
+        if result.outbound.as_ref().is_some_and(|outbound| outbound.is_view) {
+            self.view_end = self.view_end.max(next(part.position));
         }
         let is_new = self.read.is_unread(part.position);
         if is_new {

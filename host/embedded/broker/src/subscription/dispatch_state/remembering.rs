@@ -155,6 +155,7 @@ impl DispatchState {
             Indexes::All => None,
             Indexes::Only(indexes) => Some(Arc::clone(indexes)),
         };
-        ShownEntry { position, messages: open.messages, shown, offered: None, recovery: None }
+        let is_view = position < self.view_end;
+        ShownEntry { position, messages: open.messages, shown, offered: None, is_view, recovery: None }
     }
 }

@@ -1,4 +1,4 @@
-//! Filters behind a redaction, and copies.
+//! Filters behind a redaction, and the views of single subscriptions.
 
 use std::sync::Arc;
 
@@ -10,28 +10,28 @@ use weir_types::{Field, TopicName};
 
 use crate::{Bindings, Chain, Evaluation, Outcome, Worker, builtins};
 
-const ANN: &str = r#"{"id":1,"email":"ann"}"#;
-const BOB: &str = r#"{"id":2,"email":"bob"}"#;
+pub(super) const ANN: &str = r#"{"id":1,"email":"ann"}"#;
+pub(super) const BOB: &str = r#"{"id":2,"email":"bob"}"#;
 
-fn cel(expression: &str) -> Value {
+pub(super) fn cel(expression: &str) -> Value {
     json!({ "class": "weir.Cel", "config": { "expression": expression } })
 }
 
-fn pii() -> Value {
+pub(super) fn pii() -> Value {
     let rule = json!({ "path": "email", "action": "keep-last", "count": 0 });
     json!({ "required": "pii", "topic": "orders", "filters": [{ "class": "weir.Redact", "config": { "fields": [rule] } }] })
 }
 
-fn with(mut binding: Value, key: &str, value: impl Into<Value>) -> Value {
+pub(super) fn with(mut binding: Value, key: &str, value: impl Into<Value>) -> Value {
     binding[key] = value.into();
     binding
 }
 
-fn bound(expression: &str) -> Value {
+pub(super) fn bound(expression: &str) -> Value {
     json!({ "pattern": "public/default/.*", "filters": [cel(expression)] })
 }
 
-fn table(bindings: &[Value]) -> Bindings {
+pub(super) fn table(bindings: &[Value]) -> Bindings {
     let table = Bindings::new(Registry::with_builtins(builtins()));
     for binding in bindings {
         table.put(serde_json::from_value(with(binding.clone(), "origin", "rest")).unwrap(), []).unwrap();
@@ -39,20 +39,19 @@ fn table(bindings: &[Value]) -> Bindings {
     table
 }
 
-fn chain(table: &Bindings, topic: &str) -> Option<Arc<Chain>> {
+pub(super) fn chain(table: &Bindings, topic: &str) -> Option<Arc<Chain>> {
     let topic = TopicName::new(topic).unwrap();
-    table.chain_to_deliver(&topic, "s", &table.policy(&topic, None), None)
+    table.chain_to_deliver(&topic, ("s", true), &table.policy(&topic, None), None)
 }
 
-/// Takes payloads, each with its source. Returns each delivered payload or the outcome, or the reason for a pause.
-fn deliver(chain: &Arc<Chain>, format: Option<&Format>, messages: &[(&str, &str)]) -> Vec<String> {
+/// Takes payloads, each with its claims between spaces. Returns each delivered payload or the outcome, or the reason for a pause.
+pub(super) fn deliver(chain: &Arc<Chain>, format: Option<&Format>, messages: &[(&str, &str)]) -> Vec<String> {
     let (pinned, mut worker) = (chain.pin(), Worker::default());
     let mut view = pinned.view();
-    for (_, source) in messages {
+    for (index, (_, sources)) in messages.iter().enumerate() {
         let mut row = view.row();
-        if !source.is_empty() {
-            row.property("REAL_TOPIC", source);
-        }
+        sources.split_whitespace().for_each(|source| row.property("REAL_TOPIC", source));
+        view.keep_repeated_claims(index, sources.split_whitespace().map(|source| ("REAL_TOPIC", source)));
     }
     view.fill_text(&Field::Producer, 0, "consumer");
     view.fill_payloads(0, messages.iter().map(|(payload, _)| payload.to_string().into()));
@@ -75,7 +74,7 @@ fn deliver(chain: &Arc<Chain>, format: Option<&Format>, messages: &[(&str, &str)
     outcomes.iter().enumerate().map(describe).collect()
 }
 
-fn masked(payload: &str) -> String {
+pub(super) fn masked(payload: &str) -> String {
     payload.replace("ann", "***").replace("bob", "***")
 }
 
@@ -139,57 +138,83 @@ fn filter_pauses_if_the_schema_gives_a_redacted_field_the_name_that_it_reads() {
 }
 
 #[test]
-fn copy_gets_the_bindings_of_its_source_under_any_name_once_a_role_was_exempt() {
-    let table = table(&[pii()]);
-    assert!(chain(&table, "letters").is_none());
-    table.note_exemptions();
-    let (first, generation) = (chain(&table, "letters").unwrap(), table.generation());
-    assert_eq!(deliver(&first, None, &[(ANN, ""), (BOB, "returns")]), [ANN, BOB]);
-    assert_eq!(table.generation(), generation);
-    let copies = [(ANN, "orders-partition-1"), (BOB, "")];
-    assert_eq!(deliver(&first, None, &copies), ["the bindings have just changed; try again"]);
-    assert!(table.generation() > generation);
-    assert_eq!(deliver(&chain(&table, "letters").unwrap(), None, &copies), [&masked(ANN), BOB]);
+fn filter_behind_a_searching_rule_fails_only_where_it_reads_a_record() {
+    let rule = json!({ "path": "..email", "action": "remove" });
+    let searching = with(pii(), "filters", json!([redact(&json!({ "fields": [rule] }))]));
+    for (expression, payload, expected) in [
+        ("payload.a != payload.b", r#"{"a":1,"b":2,"email":"ann"}"#, r#"{"a":1,"b":2}"#),
+        ("payload.a != payload.b", r#"{"a":[1],"b":[1]}"#, "reject"),
+        ("payload.a != payload.b", r#"{"a":{"email":"ann"},"b":{"email":"bob"}}"#, "withhold"),
+        ("payload.a != payload.b", r#"{"a":[[{"email":"ann"}]],"b":[[{"email":"bob"}]]}"#, "withhold"),
+        ("payload.a in payload.b", r#"{"a":1,"b":[1]}"#, r#"{"a":1,"b":[1]}"#),
+        ("payload.b.exists(i, i.x == payload.a)", r#"{"a":1,"b":[{"x":2,"email":"ann"}]}"#, "reject"),
+        ("payload.b[?payload.a].orValue('') == 'ann'", r#"{"a":"email","b":{"email":"ann"}}"#, "withhold"),
+    ] {
+        let chain = chain(&table(&[searching.clone(), bound(expression)]), "orders").unwrap();
+        assert_eq!(deliver(&chain, None, &[(payload, "")]), [expected], "{expression} on {payload}");
+    }
+}
+
+pub(super) fn redact(config: &Value) -> Value {
+    json!({ "class": "weir.Redact", "config": config })
+}
+
+/// Shows subscription `s` only the ids, after a filter on a hidden field.
+fn view() -> Value {
+    let filters = [cel("payload.email == 'ann'"), redact(&json!({ "allow": ["id"] }))];
+    json!({ "pattern": "public/default/.*", "subscription": "s", "filters": filters })
 }
 
 #[test]
-fn source_narrows_the_coverage_by_name_only_to_another_topic_that_the_name_allows() {
-    let table = table(&[pii()]);
-    for (topic, source, is_masked) in [
-        ("orders-returns-s-DLQ", "orders-returns", false),
-        ("orders-returns-s-DLQ", "orders", true),
-        ("orders-returns-s-DLQ", "returns", true),
-        ("orders-returns-s-DLQ", "", true),
-        ("orders-s-RETRY-s-DLQ", "orders-s-RETRY", true),
-        ("orders", "returns", true),
+fn view_changes_only_its_own_subscription_and_follows_the_required_bindings() {
+    let (only, topic) = (table(&[view()]), TopicName::new("orders").unwrap());
+    let own = chain(&only, "orders").unwrap();
+    assert_eq!(deliver(&own, None, &[(ANN, ""), (BOB, "")]), [r#"{"id":1}"#, "reject"]);
+    assert!(own.pin().may_rewrite() && only.chain(&topic, "other").is_none());
+
+    let shows_email = json!([cel("payload.email == 'ann'"), redact(&json!({ "allow": ["email"] }))]);
+    let of_original = with(with(view(), "filters", shows_email), "sees", "original");
+    let behind = chain(&table(&[pii(), of_original]), "orders").unwrap();
+    assert_eq!(deliver(&behind, None, &[(ANN, ""), (BOB, "")]), [r#"{"email":"***"}"#, "reject"]);
+
+    let late_filter = json!([redact(&json!({ "allow": ["id"] })), cel("!has(payload.email)")]);
+    let late_filter = table(&[with(view(), "filters", late_filter)]);
+    let paused = deliver(&chain(&late_filter, "orders").unwrap(), None, &[(ANN, "")]);
+    assert!(paused[0].contains("which the subscription's own transform changes"), "{paused:?}");
+    assert_eq!(late_filter.conflicts(&[], |_| true, |_, _, _| None).len(), 1);
+}
+
+#[test]
+fn transform_needs_a_subscription_whose_failures_are_not_delivered() {
+    for (binding, reason) in [
+        (with(view(), "subscription", Value::Null), "add --required NAME to hide fields"),
+        (with(view(), "on-failure", "deliver"), "cannot be deliver"),
+        (with(view(), "copies-in", json!(["a/b/c"])), "only a required binding"),
     ] {
-        let expected = if is_masked { masked(ANN) } else { ANN.to_owned() };
-        assert_eq!(
-            deliver(&chain(&table, topic).unwrap(), None, &[(ANN, source)]),
-            [expected],
-            "{topic} from {source}"
-        );
+        let refused = table(&[]).put(serde_json::from_value(with(binding, "origin", "rest")).unwrap(), []);
+        assert!(refused.as_ref().unwrap_err().to_string().contains(reason), "{refused:?}");
     }
 }
 
 #[test]
-fn copy_is_not_rejected_for_what_copying_changes() {
-    let by_producer = || bound("producer == 'shop'");
-    let of_letters = json!({ "topic": "letters", "filters": [cel("producer == 'shop'")] });
-    for (binding, source, expected) in [
-        (by_producer(), "orders", ANN),
-        (by_producer(), "", "reject"),
-        (by_producer(), "letters", "reject"),
-        (by_producer(), "other/live/orders", "reject"),
-        (of_letters, "orders", "reject"),
-        (bound("payload.id == 2"), "orders", "reject"),
-        (with(by_producer(), "required", "shop"), "orders", "withhold"),
-        (with(by_producer(), "required", "shop"), "other/live/orders", "reject"),
-        (with(bound("payload.email == 'bob'"), "sees", "original"), "orders", "withhold"),
+fn copy_that_holds_a_view_is_not_rejected_for_what_the_view_lacks() {
+    const COPY: &str = r#"{"id":1}"#;
+    let by_property = json!({ "class": "weir.Sql92", "config": { "expression": "region = 'eu'" } });
+    let bare = redact(&json!({ "allow-properties": [] }));
+    let own = with(view(), "filters", json!([by_property, bare]));
+    let of_orders = json!({ "topic": "orders", "subscription": "s", "filters": [bare] });
+    let general = json!({ "pattern": "public/default/.*", "filters": [by_property] });
+    let of_letters = json!({ "pattern": "public/default/.*-DLQ", "filters": [by_property] });
+    for (bindings, topic, source, expected) in [
+        (vec![own.clone()], "orders-s-RETRY", "", COPY),
+        (vec![own.clone()], "retries", "orders", COPY),
+        (vec![own.clone()], "retries", "other/live/orders", "reject"),
+        (vec![own], "orders", "", "reject"),
+        (vec![of_orders.clone(), general.clone()], "orders-s-DLQ", "orders", COPY),
+        (vec![of_orders.clone(), general], "orders-t-DLQ", "orders", "reject"),
+        (vec![of_orders, of_letters], "orders-s-DLQ", "orders", "reject"),
     ] {
-        let all = with(with(pii(), "topic", "letters"), "required", "all");
-        let bindings = if binding["sees"].is_null() { vec![binding] } else { vec![all, binding] };
-        let outcomes = deliver(&chain(&table(&bindings), "letters").unwrap(), None, &[(ANN, source)]);
-        assert_eq!(outcomes, [expected], "{bindings:?} from {source}");
+        let outcomes = deliver(&chain(&table(&bindings), topic).unwrap(), None, &[(COPY, source)]);
+        assert_eq!(outcomes, [expected], "{bindings:?} on {topic}");
     }
 }

@@ -47,6 +47,8 @@ pub enum Effect {
     Untouched,
     /// It is the same in the output of an ordinary message, but an odd one could reveal something through it.
     Adjacent,
+    /// It is the same in the output, unless the message [has a record there](PayloadRead::find_record).
+    ChangedIfRecord,
     /// The output has something else there.
     Changed,
 }
@@ -61,7 +63,11 @@ impl Redaction {
             (false, [], ReadExtent::Size) => {
                 self.effect_here(&self.root(), read.extent).max(Effect::Adjacent)
             }
-            (false, path, extent) => self.effect_at(&self.root(), path, extent, other_names),
+            (false, path, extent) => match self.effect_at(&self.root(), path, extent, other_names) {
+                // The payload itself is a record.
+                Effect::ChangedIfRecord if !matches!(path, [Some(_), ..]) => Effect::Changed,
+                effect => effect,
+            },
         }
     }
 
@@ -123,7 +129,7 @@ impl Redaction {
                 Effect::Changed
             }
             ReadExtent::Leaf => Effect::Untouched,
-            ReadExtent::Whole if self.searches(place) => Effect::Changed,
+            ReadExtent::Whole if self.searches(place) => Effect::ChangedIfRecord,
             ReadExtent::Whole => adjacent_if(is_restricted),
         }
     }

@@ -40,7 +40,7 @@ impl Acks {
         } else {
             (listed(delivery.shown()), listed(delivery.entry.unacked()))
         };
-        memory.show(ShownEntry { position, messages, shown, offered, recovery });
+        memory.show(ShownEntry { position, messages, shown, offered, is_view: delivery.is_view, recovery });
     }
 
     /// Remembers a translated acknowledgement that is about to be forwarded.

@@ -77,7 +77,7 @@ fn delivery(layout: Layout, accepted: &[u32], ack_set: &[i64]) -> Delivery {
         EntryTask::new((), Bytes::new(), 6, TaskAction::Deliver(Indexes::All)).accept(clearance).outbound;
     let recipient = Recipient { id: 1, batches: PartialBatches::Rewritten, needs_producers_indexes: true };
     let bytes = outbound.unwrap().render(recipient).unwrap().bytes;
-    Delivery { entry, bytes, layout, accepted: Indexes::Only(accepted.into()) }
+    Delivery { entry, bytes, layout, accepted: Indexes::Only(accepted.into()), is_view: false }
 }
 
 /// Returns the ack set that the client receives.

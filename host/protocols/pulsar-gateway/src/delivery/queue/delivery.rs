@@ -59,6 +59,8 @@ pub(crate) struct Delivery {
     pub(crate) layout: Layout,
     /// The stored messages that `bytes` contains.
     pub(crate) accepted: Indexes,
+    /// See [`OutboundEntry::is_view`].
+    pub(crate) is_view: bool,
 }
 
 impl Form {
@@ -115,7 +117,7 @@ impl Delivery {
         if rendered.bytes.as_ptr() != entry.bytes.as_ptr() && *rendered.bytes == entry.bytes {
             entry.bytes = Bytes::clone(&rendered.bytes);
         }
-        Self { entry, bytes: rendered.bytes, layout, accepted }
+        Self { entry, bytes: rendered.bytes, layout, accepted, is_view: outbound.is_view }
     }
 
     /// Returns the batch size that the client sees.

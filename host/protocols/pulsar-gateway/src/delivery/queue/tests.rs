@@ -116,8 +116,10 @@ impl Pipeline {
             pause: None,
             recovery,
         }]);
-        self.chain =
-            self.bindings.chain_to_deliver(topic, "s", &weir_filter::Policy::default(), None).unwrap();
+        self.chain = self
+            .bindings
+            .chain_to_deliver(topic, ("s", true), &weir_filter::Policy::default(), None)
+            .unwrap();
     }
 
     fn run(&mut self, mut work: Work) -> Evaluated {

@@ -1,0 +1,38 @@
+//! `weir filter bind` without classes, which says where the copies of an existing required binding are.
+
+use anyhow::{Context as _, ensure};
+use weir_client::admin::model::{Binding, Overrides};
+
+use super::describe::describe_audience;
+use crate::global_options::GlobalOptions;
+use crate::output::confirm;
+
+/// Adds the patterns of `given` to the stored binding of its name. A pattern leaves the other list.
+pub(super) async fn add_patterns(
+    global: &GlobalOptions,
+    given: Binding,
+    has_other_options: bool,
+) -> anyhow::Result<()> {
+    let Binding { required, copies_in, no_copies_in, .. } = given.clone();
+    let on_failure = given.on_failure.clone();
+    let bare = Binding { required, copies_in, no_copies_in, on_failure, ..Binding::default() };
+    ensure!(
+        given == bare && !has_other_options,
+        "without classes, only --required, --copies-in and --no-copies-in can be given; add the classes to replace the binding"
+    );
+    let admin = global.admin()?;
+    let stored = admin.bindings().await?.into_iter().find(|stored| stored.required == given.required);
+    let name = given.required.unwrap_or_default();
+    let mut binding =
+        stored.with_context(|| format!("there is no required binding {name}; see weir filter list"))?;
+    let is_given =
+        |pattern: &String| given.copies_in.contains(pattern) || given.no_copies_in.contains(pattern);
+    for (patterns, added) in
+        [(&mut binding.copies_in, &given.copies_in), (&mut binding.no_copies_in, &given.no_copies_in)]
+    {
+        patterns.retain(|pattern| !is_given(pattern));
+        patterns.extend_from_slice(added);
+    }
+    let change = admin.put_binding(&binding, binding.revision.as_deref(), Overrides::default()).await?;
+    confirm(global.output, &format!("{}: {}", describe_audience(&binding), change.outcome))
+}
