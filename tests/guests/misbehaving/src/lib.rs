@@ -49,6 +49,7 @@ enum ConstructorAction {
 
 struct Misbehaving {
     settings: Settings,
+    evaluated: u32,
     allocations: Vec<Vec<u8>>,
 }
 
@@ -58,7 +59,7 @@ impl MessageFilter for Misbehaving {
     const READS: Fields = Fields::property("do").and_property("ms").and_property("text").and(Field::Payload);
 
     fn new(settings: Settings) -> Result<Self, Error> {
-        let mut new = Self { settings, allocations: Vec::new() };
+        let mut new = Self { settings, evaluated: 0, allocations: Vec::new() };
         match new.settings.new {
             ConstructorAction::Fine => {}
             ConstructorAction::Error => return Err(Error::new("told to refuse its configuration")),
@@ -76,6 +77,7 @@ impl MessageFilter for Misbehaving {
     }
 
     fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error> {
+        self.evaluated += 1;
         let ms = Duration::from_millis(message.property_as("ms").unwrap_or(1));
         match message.property("do").unwrap_or("accept") {
             "accept" => Ok(Verdict::Accept),
@@ -190,6 +192,8 @@ impl MessageFilter for Misbehaving {
             "undeclared" => Ok(Verdict::accept_if(message.property("not-declared").is_some())),
             // Accepts a payload that has an even number of bytes.
             "payload" => Ok(Verdict::accept_if(message.payload()?.len().is_multiple_of(2))),
+            // Accepts only the first message that the instance evaluates.
+            "first" => Ok(Verdict::accept_if(self.evaluated == 1)),
             other => Err(Error::new(format_args!("told to do {other:?}, which it cannot"))),
         }
     }
