@@ -131,7 +131,8 @@ pub(super) struct Bind {
     #[arg(long, value_name = "ROLE", requires = "required", value_parser = one_role)]
     except_role: Vec<String>,
     /// With --required: further topics that hold retries or dead letters of its topics, so that it may change those. May be
-    /// repeated. Without classes, the pattern is added to the existing binding.
+    /// repeated. Without classes, the pattern is added to the existing binding. A replacement without this option keeps the
+    /// patterns, and '' removes them.
     #[arg(long, value_name = "REGEX", requires = "required")]
     copies_in: Vec<String>,
     /// With --required: topics that hold no such copies, although their messages have the property REAL_TOPIC. Like
@@ -268,6 +269,7 @@ impl Bind {
                 self.strict || self.dry_run || !matches!(self.on_failure, FailurePolicy::Withhold);
             return copies::add_patterns(global, binding, has_other_options).await;
         }
+        copies::keep_patterns(&admin, &mut binding).await?;
         binding.all_consumers = match self.all_consumers {
             Some(chosen) => chosen,
             None if binding.group.is_some() => {

@@ -46,7 +46,7 @@ use weir_types::{Domain, TopicName};
 use self::changes::Changes;
 use self::comparison::Comparison;
 use self::extent::{CONCURRENCY, Extent, GUARD_SECONDS, MAX_PREVIEW_RESULTS, MAX_PREVIEW_TOPICS};
-use self::report::Report;
+use self::report::{Examined, Report};
 use crate::context::Requester;
 use crate::error::{ErrorKind, PlanError, PlanResult};
 
@@ -199,8 +199,21 @@ async fn examine(comparison: &Arc<Comparison>) -> Report {
     report
 }
 
+/// A chain that meets the first copy in a topic is outdated. The topic's next one has the step for copies.
+async fn compare_topic(
+    comparison: &Arc<Comparison>,
+    topic: &TopicName,
+) -> PlanResult<(BTreeSet<String>, Examined)> {
+    let generation = comparison.tables[1].generation();
+    let compared = compare::topic(comparison, topic).await;
+    if comparison.tables[1].generation() == generation {
+        return compared;
+    }
+    compare::topic(comparison, topic).await
+}
+
 async fn examine_topics(comparison: &Arc<Comparison>, topics: &[TopicName], report: &mut Report) {
-    let work = topics.iter().map(|topic| comparison.in_time(compare::topic(comparison, topic).boxed()));
+    let work = topics.iter().map(|topic| comparison.in_time(compare_topic(comparison, topic).boxed()));
     let mut results = stream::iter(Vec::from_iter(work)).buffered(CONCURRENCY);
     for topic in topics {
         let has_room =

@@ -14,7 +14,7 @@ pub(crate) mod shared;
 pub(crate) mod source;
 mod views;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -79,6 +79,8 @@ struct BindingMap {
     controls: Arc<BTreeMap<Subscriber, Control>>,
     outlines: Arc<outline::Compilations>,
     findings: Arc<Findings>,
+    /// See [`BindingMap::subscriptions_with_views`].
+    with_views: Arc<OnceLock<BTreeSet<String>>>,
 }
 
 impl Bindings {
@@ -476,6 +478,8 @@ impl Bindings {
         chain.ordinary = found.map(|(entry, _)| Arc::clone(&entry.binding));
         chain.waivable_from = is_retry_topic(topic, subscription).then_some(first_ordinary + named_filters);
         chain.holds_views = found.is_some() && !is_named && table.holds_views(topic, self.extensions());
+        chain.may_meet_views = found.is_some_and(|(entry, _)| entry.pattern.is_some())
+            && table.subscriptions_with_views(self.extensions()).contains(subscription);
         (chain.blocked, chain.consumer_filter) = (blocked, consumer_filter);
         Some(chain)
     }
@@ -515,7 +519,11 @@ impl Bindings {
         if !self.is_draft && table.required().any(|it| !it.binding.except_roles.is_empty()) {
             findings.note_exemptions();
         }
-        self.table.store(Arc::new(BindingMap { generation: table.generation + 1, ..table }));
+        self.table.store(Arc::new(BindingMap {
+            generation: table.generation + 1,
+            with_views: Arc::default(),
+            ..table
+        }));
         findings.changes.send_if_modified(|()| !is_same && !self.is_draft);
     }
 }

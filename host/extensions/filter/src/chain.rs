@@ -102,6 +102,8 @@ pub struct Chain {
     copies_step: Option<usize>,
     /// Whether its messages are a subscription's copies of a view, which the ordinary binding was not written for.
     pub(crate) holds_views: bool,
+    /// Whether the ordinary binding has a pattern, and a subscription of this name has a view of some topic.
+    pub(crate) may_meet_views: bool,
     /// Whether it delivers to a durable subscription, whose role is recorded.
     pub(crate) is_durable: bool,
     /// The ordinary binding by itself.
@@ -193,6 +195,7 @@ impl Chain {
             has_copies: false,
             copies_step: None,
             holds_views: false,
+            may_meet_views: false,
             is_durable: false,
             ordinary: None,
             watches_for_copies: false,
@@ -373,6 +376,7 @@ impl Chain {
             && self.policy == other.policy
             && self.watches_for_copies == other.watches_for_copies
             && self.holds_views == other.holds_views
+            && self.may_meet_views == other.may_meet_views
     }
 
     /// Pins the active filter versions for one batch.
@@ -550,7 +554,7 @@ impl Chain {
             || filters.iter().flatten().filter(|step| !step.is_waived).flat_map(CallableFilter::versions);
         let transforms = called().any(|filter| filter.is_transform());
         let own_reads = Field::union(called().map(|filter| &**filter.reads()));
-        let reads = Field::union([&*own_reads, self.fields_for_copies(&own_reads, has_view)].into_iter());
+        let reads = Field::union([&*own_reads, self.fields_for_copies(&own_reads)].into_iter());
         let all_components = !self.covers_copies() && called().all(|filter| filter.is_component());
         let revisions = self.step_revisions(&classes);
         let resolved = Arc::new(ResolvedFilters {

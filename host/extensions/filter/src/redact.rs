@@ -28,8 +28,9 @@ pub(crate) const CLASS: &str = "weir.Redact";
 /// Number of formats for which an instance keeps its fitted rules.
 const MAX_FORMATS: usize = 16;
 
-const MISLABELLED: &str = "it is an Avro copy, and also fits a schema version of the topic in its property REAL_TOPIC that \
-    orders the fields differently, so a rule could hit the wrong field; only append fields to a schema";
+const MISLABELLED: &str = "it may have been written with a schema of the topic in its property REAL_TOPIC that orders the \
+    fields differently, so a rule could hit the wrong field; only append fields to a schema, or if this topic holds no copies, \
+    add it to no-copies-in";
 
 fn class() -> ClassName {
     ClassName::new(CLASS).expect("valid class name")

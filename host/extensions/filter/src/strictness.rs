@@ -9,6 +9,7 @@ impl Binding {
     /// Returns whether it has the filters of `other` or stricter redactions, with no further exemption of a role or a topic.
     pub fn hides_as_much_as(&self, other: &Self) -> bool {
         self.except_roles.iter().all(|role| other.except_roles.contains(role))
+            && other.copies_in.iter().all(|pattern| self.copies_in.contains(pattern))
             && self.no_copies_in.iter().all(|pattern| other.no_copies_in.contains(pattern))
             && (self.on_failure != OnFailure::Deliver || other.on_failure == OnFailure::Deliver)
             && self.filters.len() >= other.filters.len()

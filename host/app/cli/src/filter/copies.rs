@@ -1,11 +1,33 @@
-//! `weir filter bind` without classes, which says where the copies of an existing required binding are.
+//! The options of `weir filter bind` that say where the copies of a required binding are.
 
 use anyhow::{Context as _, ensure};
+use weir_client::Admin;
 use weir_client::admin::model::{Binding, Overrides};
 
 use super::describe::describe_audience;
 use crate::global_options::GlobalOptions;
 use crate::output::confirm;
+
+/// Gives a replacement the stored patterns of each option that is absent. Dropping them by accident could show originals.
+pub(super) async fn keep_patterns(admin: &Admin, binding: &mut Binding) -> anyhow::Result<()> {
+    if binding.required.is_none() {
+        return Ok(());
+    }
+    let stored = find(admin, binding).await?.unwrap_or_default();
+    for (given, kept) in
+        [(&mut binding.copies_in, stored.copies_in), (&mut binding.no_copies_in, stored.no_copies_in)]
+    {
+        if given.is_empty() {
+            *given = kept;
+        }
+        given.retain(|pattern| !pattern.is_empty());
+    }
+    Ok(())
+}
+
+async fn find(admin: &Admin, given: &Binding) -> anyhow::Result<Option<Binding>> {
+    Ok(admin.bindings().await?.into_iter().find(|stored| stored.required == given.required))
+}
 
 /// Adds the patterns of `given` to the stored binding of its name. A pattern leaves the other list.
 pub(super) async fn add_patterns(
@@ -21,7 +43,7 @@ pub(super) async fn add_patterns(
         "without classes, only --required, --copies-in and --no-copies-in can be given; add the classes to replace the binding"
     );
     let admin = global.admin()?;
-    let stored = admin.bindings().await?.into_iter().find(|stored| stored.required == given.required);
+    let stored = find(&admin, &given).await?;
     let name = given.required.unwrap_or_default();
     let mut binding =
         stored.with_context(|| format!("there is no required binding {name}; see weir filter list"))?;

@@ -200,7 +200,7 @@ impl Chains {
             for (table, counts) in lookups {
                 *self.lookups[index].lock().entry(table).or_default() += counts;
             }
-            let effects = effects(batch, &audience.sides, &passes, &run(&self.of_caller)?.1)?;
+            let effects = effects(comparison, batch, &audience.sides, &passes, &run(&self.of_caller)?.1)?;
             messages
                 .iter_mut()
                 .zip(effects)
@@ -316,6 +316,7 @@ fn pass(
 
 /// `visible` makes the messages what the caller may see. Comparing with more would confirm a guess at a hidden value.
 fn effects(
+    comparison: &Comparison,
     batch: &ReplayBatch,
     sides: &[Side; 2],
     passes: &[Pass; 2],
@@ -333,7 +334,7 @@ fn effects(
     }
     let properties = Vec::from_iter(batch.properties());
     // A view hides nothing.
-    let was_hidden = old.policy.applied().next().is_some();
+    let may_reveal = comparison.changes.bindings.values().any(|it| it.binding.required.is_some());
     with_view(batch, &[Field::Payload, Field::Encoding].into(), |view| {
         for (number, (row, effect)) in (0..).zip(effects.iter_mut().enumerate()) {
             // Different edits can have the same result.
@@ -342,7 +343,7 @@ fn effects(
                 (rewrite.payload.as_ref().or(view.payload(number)), all)
             });
             effect.changes_content = before != after;
-            if was_hidden && effect.changes_content && before != full && new.delivers(effect.fates[1]) {
+            if may_reveal && effect.changes_content && before != full && new.delivers(effect.fates[1]) {
                 effect.reveals |= reveals(view, number, &properties[row], rewrites(row));
             }
         }

@@ -157,6 +157,27 @@ fn rule_with_the_prefix_of_cel_needs_force_like_a_misspelt_one() {
 }
 
 #[test]
+fn first_preview_of_a_topic_with_a_claim_has_verdicts() {
+    const OTHER: &str = "persistent://acme/shop/invoices";
+    let pii = with(
+        required(redact(json!({ "path": "email", "action": "remove" }))),
+        "except-roles",
+        json!(["billing"]),
+    );
+    let site = Site::with_orders(&[pii]);
+    let mut topic = site.cluster.topic(OTHER);
+    topic.publish_with(
+        "1",
+        weir_wire::pulsar::command::KeyValue::new("REAL_TOPIC", TOPIC),
+        &json!({ "total": 1 }),
+    );
+    topic.subscription("s");
+    drop(topic);
+    let preview = site.preview(&with(bound(cel("payload.total == 1")), "topic", OTHER));
+    assert_eq!(row(&preview, "s").after.accepted, 1, "{preview:#?}");
+}
+
+#[test]
 fn removal_of_a_view_changes_messages_but_reveals_nothing() {
     let view = with(bound(redact(json!({ "path": "email", "action": "remove" }))), "subscription", "s");
     let removal = vec![Change::remove(binding(&view).id())];
@@ -341,7 +362,9 @@ fn ending_a_pause_reveals_only_if_a_required_binding_changes() {
 fn paused_retry_topic_reveals_what_the_binding_of_its_source_stops_hiding() {
     const RETRY: &str = "persistent://acme/shop/app-s-RETRY";
     let of_retries = |filter| with(bound(filter), "topic", RETRY);
-    let without = |path: &str| required(redact(json!({ "path": path, "action": "remove" })));
+    let without = |path: &str| {
+        with(required(redact(json!({ "path": path, "action": "remove" }))), "copies-in", json!([RETRY]))
+    };
     let site = Site::with_orders(&[without("phone"), of_retries(json!("demo.Missing"))]);
     let mut topic = site.cluster.topic(RETRY);
     let source = weir_wire::pulsar::command::KeyValue::new("REAL_TOPIC", TOPIC);

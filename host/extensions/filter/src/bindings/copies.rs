@@ -42,10 +42,8 @@ impl Bindings {
             let named = sources_of(source).into_iter().filter(|it| entry.names(it));
             named.chain([source.clone()]).any(|it| is_named_after(&topic, &it))
         };
-        if matches_any(&entry.copies_in, &topic) {
-            Holding::Copies
-        } else if matches_any(&entry.no_copies_in, &topic) {
-            Holding::NoCopies
+        if let Some(stated) = entry.stated_holding(&topic) {
+            stated
         } else if has_its_name() {
             Holding::Copies
         } else if table.findings.had_exemptions() {
@@ -54,6 +52,11 @@ impl Bindings {
             // Every consumer has received redacted messages, and so has copied no original.
             Holding::NoCopies
         }
+    }
+
+    /// Returns what `copies-in` and `no-copies-in` of a binding in the table say about a topic.
+    pub(crate) fn stated_holding(&self, binding: &Binding, topic: &TopicName) -> Option<Holding> {
+        self.table.load().all.get(&binding.id())?.stated_holding(&topic.base())
     }
 
     /// Returns whether the target of a binding in the table is a topic, or matches it.
@@ -75,7 +78,17 @@ impl Bindings {
             fitting.iter().filter(|it| is_wanted(it)).map(|it| it.local().len()).max()
         };
         !self.names(binding, topic)
+            && self.stated_holding(binding, topic) != Some(Holding::Copies)
             && longest(&|it| claims.contains(it)) > longest(&|it| self.names(binding, it))
+    }
+}
+
+impl Entry {
+    fn stated_holding(&self, base: &TopicName) -> Option<Holding> {
+        if matches_any(&self.copies_in, base) {
+            return Some(Holding::Copies);
+        }
+        matches_any(&self.no_copies_in, base).then_some(Holding::NoCopies)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::bindings::Bindings;
 use crate::bindings::copies::Holding;
 use crate::required::copies::FIELDS;
 use crate::required::{Policy, is_of_tenant};
-use crate::retry_topic::differs_in_copy;
+use crate::retry_topic::{differs_in_copy, has_suffix_of_copies};
 
 /// Number of times that a source's chain is looked up while commits overtake it.
 const MAX_LOOKUPS: usize = 8;
@@ -117,12 +117,16 @@ impl Chain {
     }
 
     /// Returns what has to be known of copies besides the fields that the filters read.
-    pub(super) fn fields_for_copies(&self, own: &[Field], has_view: bool) -> &'static [Field] {
+    pub(super) fn fields_for_copies(&self, own: &[Field]) -> &'static [Field] {
         let has_pattern = self.ordinary.as_ref().is_some_and(|it| matches!(it.target, Target::Pattern(_)));
         let may_waive = (has_pattern || self.consumer_filter.is_some()) && own.iter().any(differs_in_copy);
         match () {
             () if self.covers_copies() => &FIELDS,
-            () if may_waive || has_view || self.watches_for_copies || !self.required.is_empty() => {
+            () if may_waive
+                || self.may_meet_views
+                || self.watches_for_copies
+                || !self.required.is_empty() =>
+            {
                 &FIELDS[..1]
             }
             () => &[],
@@ -173,10 +177,17 @@ impl Pinned {
         self.chain().watches_for_copies && entry.windows(name.len()).any(|bytes| bytes == name)
     }
 
-    /// Returns whether a copy from this source is transformed.
+    /// Returns whether a message that claims this source is transformed, and may be a copy.
     pub fn transforms_copy_of(&self, source: &TopicName) -> bool {
         let chain = self.chain();
-        self.transforms()
-            && (self.has_view() || chain.policy.own_applied().next().is_some() || chain.adds_bindings(source))
+        let Some(topic) = self.topic().filter(|_| self.transforms()) else { return false };
+        let table = chain.source.bindings(&chain.shadows);
+        let expects_copies = |own: &Arc<Binding>| {
+            chain.has_copies || table.stated_holding(own, topic) != Some(Holding::NoCopies)
+        };
+        // A view hides nothing, so it need not doubt a message with forwarded properties.
+        (self.has_view() && has_suffix_of_copies(&topic.base()))
+            || chain.policy.own_applied().any(expects_copies)
+            || chain.adds_bindings(source)
     }
 }

@@ -19,7 +19,7 @@ pub(crate) enum Worth {
     Counts,
     /// Its required binding covers the topic only by a name that the copy refutes, so the copy passes unchanged.
     Void,
-    /// The copy may hold the view of the filter's own binding, so the filter cannot stop it.
+    /// The copy may hold this subscription's view, so the filter cannot stop it.
     Waived,
     /// The filter reads a field that copying changes. It can stop the copy only if that field does not matter.
     PartlyKnown,
@@ -52,12 +52,15 @@ impl Pinned {
             Some(binding) => claims.iter().any(|source| table.covers(binding, source)),
             None => !has_dead_letters(),
         };
+        let may_be_view =
+            || self.has_view() || claims.iter().any(|source| table.has_view(source, &chain.subscription));
         match binding.filter(|it| it.required.is_some()) {
             Some(_) if covers_source => Worth::Doubtful,
             Some(required) if table.is_refuted(required, topic, claims) => Worth::Void,
+            None if called.filter.is_transform() => Worth::Counts,
+            None if binding.is_some() && covers_source && may_be_view() => Worth::Waived,
             _ if self.step(step.into()).sees_original => Worth::Doubtful,
-            None if !covers_source || called.filter.is_transform() => Worth::Counts,
-            None if binding.is_some() && self.has_view() => Worth::Waived,
+            None if !covers_source => Worth::Counts,
             None if called.filter.reads().iter().any(differs_in_copy) => Worth::PartlyKnown,
             _ => Worth::Counts,
         }

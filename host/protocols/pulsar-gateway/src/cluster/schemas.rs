@@ -113,17 +113,16 @@ impl SchemaCache {
         })
     }
 
-    /// Any producer can name a source, so only an outage is an error.
-    async fn fetch_source(&self, source: &TopicName) -> Result<SourceVersions, String> {
+    /// Any producer can claim any source, so a failure must not pause delivery. Only the messages with that claim fail.
+    async fn fetch_source(&self, source: &TopicName) -> SourceVersions {
         let new = || Self::empty(&self.lookups, self.runtime.clone(), &self.rules);
         let cache = Arc::clone(self.sources.lock().entry(source.clone()).or_insert_with(new));
-        let fetch = async {
-            match cache.fetch_versions(source).await {
-                Err(error) if !error.is_temporary() => Ok(None),
-                fetched => fetched.map(Some),
-            }
-        };
-        in_time(fetch).await
+        let fetched = in_time(cache.fetch_versions(source)).await;
+        fetched
+            .inspect_err(
+                |reason| tracing::debug!(%source, reason, "cannot read the schemas of a claimed source"),
+            )
+            .ok()
     }
 
     /// Returns what a chain needs for these entries. Delivery fetches that ahead, so that no filter
@@ -141,7 +140,7 @@ impl SchemaCache {
         let wanted = std::mem::take(&mut *self.wanted_sources.lock());
         self.sources.lock().retain(|source, _| wanted.contains(source));
         for source in wanted {
-            let versions = self.fetch_source(&source).await?;
+            let versions = self.fetch_source(&source).await;
             schemas.sources.insert(source, versions);
         }
         schemas.wanted_sources = Arc::clone(&self.wanted_sources);
@@ -407,7 +406,7 @@ impl SchemaSource for SchemaCache {
     }
 
     fn versions_of_source(&self, source: &TopicName) -> Result<SourceVersions, String> {
-        self.runtime.block_on(self.fetch_source(source))
+        Ok(self.runtime.block_on(self.fetch_source(source)))
     }
 
     fn replaced_at(&self, topic: &TopicName) -> u64 {

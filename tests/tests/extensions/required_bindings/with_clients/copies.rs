@@ -135,6 +135,9 @@ fn check_unknown_topics(
     shop.expect_quarantined(&topic, "receipts", &command);
     shop.run(&["filter", "bind", "--required", "pii", "--topic", &topic, "--no-copies-in", "a/b/c"], 1);
     state("pii", "--no-copies-in", "receipts");
+    let rules = json!({ "fields": [{ "path": "email", "action": "remove" }] });
+    let same = shop.bind("pii", &["--topic", &shop.topic("orders"), "--except-role", BILLING], &rules, 0);
+    assert!(same.contains("(unchanged)"), "{same}");
     analyst.subscribe(&topic, "later", "");
     analyst.expect("later", &[&receipt, &plain]);
 

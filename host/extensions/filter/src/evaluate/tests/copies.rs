@@ -129,6 +129,8 @@ fn only_a_longer_claim_refutes_the_source_in_a_topics_name() {
         let outcome = outcome(&[with(pii(), "topic", bound)], topic, (ANN, claims));
         assert_eq!(outcome, expected, "{bound} on {topic} from {claims}");
     }
+    let stated = with(pii(), "copies-in", json!([".*-DLQ"]));
+    assert_eq!(outcome(&[stated], "orders-returns-s-DLQ", (ANN, "orders-returns")), masked(ANN));
 }
 
 #[test]

@@ -209,9 +209,12 @@ fn copy_that_holds_a_view_is_not_rejected_for_what_the_view_lacks() {
         (vec![own.clone()], "orders-s-RETRY", "", COPY),
         (vec![own.clone()], "retries", "orders", COPY),
         (vec![own.clone()], "retries", "other/live/orders", "reject"),
+        (vec![with(own.clone(), "sees", "original")], "retries", "orders", COPY),
         (vec![own], "orders", "", "reject"),
+        (vec![of_orders.clone(), general.clone()], "retries", "orders", COPY),
+        (vec![of_orders.clone(), general.clone()], "retries", "returns", "reject"),
         (vec![of_orders.clone(), general.clone()], "orders-s-DLQ", "orders", COPY),
-        (vec![of_orders.clone(), general], "orders-t-DLQ", "orders", "reject"),
+        (vec![of_orders.clone(), general], "orders-t-DLQ", "", "reject"),
         (vec![of_orders, of_letters], "orders-s-DLQ", "orders", "reject"),
     ] {
         let outcomes = deliver(&chain(&table(&bindings), topic).unwrap(), None, &[(COPY, source)]);
