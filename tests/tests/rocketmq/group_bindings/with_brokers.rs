@@ -131,26 +131,26 @@ fn check_continued_pulls(broker: &mut Remoting, weir: &Weir) {
 #[test]
 fn binding_covers_every_consumer_of_the_gateway() {
     let mut cluster = Cluster::start_with_lite_topics();
-    let mut broker = Remoting::connect(cluster.broker);
-    create_topic(&mut broker, "T", "+message.type=NORMAL");
+    // The broker closes a connection that has been idle for two minutes, and any step with a stock client can take longer.
+    let address = cluster.broker;
+    let connect = || Remoting::connect(address);
+    create_topic(&mut connect(), "T", "+message.type=NORMAL");
     damaged::store(&cluster);
     let weir = gateway_to(&cluster).config(damaged::BINDING).start();
-    check_continued_pulls(&mut broker, &weir);
+    check_continued_pulls(&mut connect(), &weir);
     check_pulls(&weir);
-    create_topic(&mut broker, "P", "+message.type=NORMAL");
+    create_topic(&mut connect(), "P", "+message.type=NORMAL");
     check_pause(&weir, "P");
     // A group whose consumers have stopped is known by its offsets.
     let offset = json!({ "consumerGroup": "tags", "topic": "T", "queueId": "0", "commitOffset": "1" });
-    assert_eq!(broker.request(UPDATE_CONSUMER_OFFSET, &offset, b"").code, 0);
+    assert_eq!(connect().request(UPDATE_CONSUMER_OFFSET, &offset, b"").code, 0);
     assert!(!is_said_to_be_absent(&weir, "tags"));
     check_offset_reset(&weir);
     damaged::check(&cluster, &weir);
     let refusal = run(&weir, "filter bind --group %LMQ%x@G --cel true --all-consumers").unwrap_err();
     assert!(refusal.contains("light message queue"), "{refusal}");
 
-    // The broker closes a connection that has been idle for two minutes.
-    broker = Remoting::connect(cluster.broker);
-    assert_eq!(broker.request(SEND, &send_header("T", "TagA", "9"), b"damaged before a POP").code, 0);
+    assert_eq!(connect().request(SEND, &send_header("T", "TagA", "9"), b"damaged before a POP").code, 0);
     cluster.damage("damaged before a POP");
     for (group, flag) in [
         ("pop", " --all-consumers"),
@@ -159,7 +159,7 @@ fn binding_covers_every_consumer_of_the_gateway() {
     ] {
         bind(&weir, group, flag);
         let mode = json!({ "topic": "T", "consumerGroup": group, "mode": "POP", "popShareQueueNum": 8 });
-        assert_eq!(broker.request(SET_REQUEST_MODE, &json!({}), mode.to_string().as_bytes()).code, 0);
+        assert_eq!(connect().request(SET_REQUEST_MODE, &json!({}), mode.to_string().as_bytes()).code, 0);
     }
     let name_server = weir.name_server().to_string();
     let arguments =
@@ -175,8 +175,7 @@ fn binding_covers_every_consumer_of_the_gateway() {
     let grpc = start_java("grpc", &driver("grpc/Receiving.java"), &arguments);
     while grpc.line().unwrap() != "idle" {}
     let earlier = messages(&cluster, "%DLQ%grpc");
-    broker = Remoting::connect(cluster.broker);
-    assert_eq!(broker.request(SEND, &send_header("T", "TagA", "many"), b"no verdict").code, 0);
+    assert_eq!(connect().request(SEND, &send_header("T", "TagA", "many"), b"no verdict").code, 0);
     send(&cluster, 4..8);
     expect(&grpc, &[("grpc", &[6, 7])]);
     expect(&popping, &[("pop", &[6, 7]), ("pop-sql", &[6, 7]), ("pop-class", &[6, 7])]);
@@ -184,6 +183,7 @@ fn binding_covers_every_consumer_of_the_gateway() {
     // The broker moves an offset over messages that are acknowledged, and over others once they are due again.
     for (group, dead_letters) in [("pop", 2), ("pop-class", 2), ("grpc", earlier + 1)] {
         let queue = json!({ "topic": "T", "queueId": "0", "consumerGroup": group });
+        let mut broker = connect();
         until("the offset and the dead letters", || {
             let offset = broker.request(QUERY_OFFSET, &queue, b"").number("offset");
             match (offset, messages(&cluster, &format!("%DLQ%{group}"))) {
