@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -16,7 +17,7 @@ use crate::jvm::QUICK_START;
 use crate::ports::free;
 use crate::rocketmq::Remoting;
 use crate::security::Secrets;
-use crate::wait::until;
+use crate::wait::{TEST_TIMEOUT, until, within};
 
 /// The newest version of RocketMQ's servers that the tests use.
 pub const NEWEST: &str = "5.5.1";
@@ -31,6 +32,9 @@ const PROXY: &str = "proxy";
 
 /// JVM options for a small heap, since a test runs several JVMs.
 const SMALL_JVM_OPTIONS: &[&str] = &["-Xms64m", "-Xmx512m"];
+
+/// Time allowed for the proxy's start. It runs on one thread, which competes with hundreds.
+const PROXY_START_TIMEOUT: Duration = TEST_TIMEOUT.saturating_mul(4);
 
 /// Request codes.
 const CREATE_TOPIC: i64 = 17;
@@ -294,7 +298,7 @@ impl Cluster {
             "grpcServerPort": address.port(), "remotingListenPort": address.port() + 1,
         });
         self.run(PROXY, "proxy.ProxyStartup", &config.to_string());
-        until("the proxy to start", || {
+        let started = within(PROXY_START_TIMEOUT, || {
             let log = fs::read_to_string(self.directory.path().join("proxy.log")).unwrap_or_default();
             // The proxy gives up if a request at its start takes three seconds, as it can on a busy machine.
             if log.contains("create system broadcast topic") {
@@ -302,7 +306,8 @@ impl Cluster {
                 self.run(PROXY, "proxy.ProxyStartup", &config.to_string());
             }
             if log.contains("startup successfully") { Ok(address) } else { Err(log) }
-        })
+        });
+        started.unwrap_or_else(|log| panic!("the proxy has not started in {PROXY_START_TIMEOUT:?}: {log}"))
     }
 
     /// Returns the process IDs of the broker and the filter server.
