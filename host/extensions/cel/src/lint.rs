@@ -65,7 +65,7 @@ pub fn check_paths<'p>(paths: impl Iterator<Item = &'p PayloadPath>, format: &Fo
     linter.check_obstacle(format);
     let [shapes, _key] = format.shapes();
     let root = shapes.as_ref().map(|shapes| Typed { shapes, index: shapes.root, name: "payload".to_owned() });
-    for PayloadPath { names, kind } in paths {
+    for PayloadPath { names, kind, .. } in paths {
         let found = root.clone().and_then(|root| {
             names.iter().try_fold(root, |parent, name| Some(linter.field(&parent, name)?.0))
         });

@@ -82,6 +82,8 @@ enum RawField {
         payload: String,
         #[serde(rename = "as")]
         read_as: String,
+        /// Any JSON, because a mismatch here would make the item an unknown kind of field.
+        required: Option<Value>,
     },
     Property {
         property: String,
@@ -104,25 +106,35 @@ enum RawField {
 /// Types that a property can be read as.
 const PROPERTY_TYPES: [&str; 2] = ["text", "i64"];
 
+/// The name with which a list of fields ends if it has a required path. It has no column. A host that would ignore the key
+/// `required` refuses the list, and quotes this.
+const REQUIRED_PATHS: &str = "required payload paths (weir 4.0 or later)";
+
 /// Parses the fields that an extension declares it will read. Each item is `{"property": name}`,
 /// `{"property": name, "as": type}`, `{"subscription-property": name}`, `{"consumer-property": name}`,
-/// `{"payload": path, "as": type}` or `{"field": name}`. The types are in [`PROPERTY_TYPES`], the field names in [`Field::NAMED`].
+/// `{"payload": path, "as": type, "required": bool}` or `{"field": name}`. The types are in [`PROPERTY_TYPES`], the field
+/// names in [`Field::NAMED`].
 pub(crate) fn parse_fields(json: &str) -> Result<Vec<Field>, CallFailure> {
     let invalid =
         |reason| invalid_response(format!("the extension declares an invalid field list: {reason}"));
     if json.len() > MAX_DESCRIPTION_BYTES {
         return Err(invalid(format!("{} bytes exceed the size limit", json.len())));
     }
-    let raw_fields: Vec<RawField> =
+    let mut raw_fields: Vec<RawField> =
         serde_json::from_str(json).map_err(|error| invalid(format!("{error}: {}", truncate(json))))?;
+    raw_fields.pop_if(|last| matches!(last, RawField::Named { field } if field == REQUIRED_PATHS));
     if raw_fields.len() > MAX_FIELDS {
         return Err(invalid(format!("{} fields; the limit is {MAX_FIELDS}", raw_fields.len())));
     }
     raw_fields
         .into_iter()
         .map(|raw| match raw {
-            RawField::Path { payload, read_as } => {
-                PayloadPath::new(&payload, &read_as).map(|path| Field::Path(path.into())).map_err(invalid)
+            RawField::Path { payload, read_as, required } => {
+                let path = PayloadPath::new(&payload, &read_as).map_err(invalid)?;
+                let is_required = required.map_or(Some(false), |it| it.as_bool());
+                let is_required = is_required
+                    .ok_or_else(|| invalid(format!("\"required\" of {path} must be true or false")))?;
+                Ok(Field::Path(PayloadPath { is_required, ..path }.into()))
             }
             RawField::Property { property, read_as } => match read_as.as_deref() {
                 None | Some("text") => Ok(Field::Property(property.into())),
@@ -184,6 +196,17 @@ mod tests {
             "contract version 2.0, but this host supports 1.x",
         );
         assert_rejected(&" ".repeat(MAX_DESCRIPTION_BYTES + 1), "the limit is 1048576");
+    }
+
+    #[test]
+    fn path_is_required_only_if_it_says_so() {
+        let path = |more: &str| format!(r#"{{"payload":"a","as":"text"{more}}}"#);
+        let paths = ["", r#","required":false"#, r#","required":true"#].map(path).join(",");
+        let fields = parse_fields(&format!(r#"[{paths},{{"field":"{REQUIRED_PATHS}"}}]"#)).unwrap();
+        assert_eq!(fields.len(), 3);
+        assert_eq!(Vec::from_iter(Field::paths(&fields).map(|it| it.is_required)), [false, false, true]);
+        let error = parse_fields(&format!("[{}]", path(r#","required":1"#))).unwrap_err().reason;
+        assert!(error.contains("\"required\" of payload.a must be true or false"), "{error}");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The choice of a decoder, from a message's schema, the topic's latest schema and the operator's settings.
 
 mod names;
+mod paths;
 mod redactor;
 
 use std::borrow::Cow;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_plugin_api::native::Slot;
-use weir_schema::decode::{Budget, Selection, Undecodable, Value};
+use weir_schema::decode::{Budget, Format, Selection, Undecodable, Value};
 use weir_text::Reason;
 
 use super::payload_path::Computed;
-use super::{Column, ColumnMapping, Field, Messages};
+use super::{Column, ColumnMapping, Field, Messages, PayloadPath};
 use crate::clock::Stopwatch;
 use crate::{CallFailure, CallFailureKind, MessageFilter, Rewrite, Verdict, YIELD_INTERVAL, yield_cpu};
 
@@ -65,12 +65,14 @@ impl Decoding {
         Box::new(Self { filter, fields, computed, selection, mapping: None, report })
     }
 
-    /// Appends a cell for each computed field, and returns the size of their text.
+    /// Appends a cell for each computed field, and returns the size of their text. `complete` is the last format that was
+    /// found to have all required paths.
     fn decode<'m>(
         &self,
         messages: &'m Messages<'_>,
         row: u32,
         cells: &mut Vec<Computed<'m>>,
+        complete: &mut Option<&'m Format>,
     ) -> Result<usize, Undecodable> {
         let ((format, message), budget) = (messages.encoded(row)?, &mut Budget::default());
         let (payload, selection) = match &self.selection {
@@ -80,7 +82,12 @@ impl Decoding {
         let mut bytes = 0;
         for field in &self.computed {
             let cell = match field {
-                Field::Path(path) => path.value_in(&payload, selection)?,
+                Field::Path(path) => match path.value_in(&payload, selection)? {
+                    Some(cell) => cell,
+                    // A tombstone has no fields under any schema.
+                    None if !path.is_required || payload == Value::Null => Computed::Missing,
+                    None => self.check_schemas(path, format, complete).map(|()| Computed::Missing)?,
+                },
                 Field::DecodedKey => Computed::Text(format.key(&message, budget)?.to_string().into()),
                 _ => Computed::Text(payload.to_string().into()),
             };
@@ -88,6 +95,29 @@ impl Decoding {
             cells.push(cell);
         }
         Ok(bytes)
+    }
+
+    /// Fails if the schemas lack a required path, which the payload lacks too.
+    fn check_schemas<'m>(
+        &self,
+        path: &PayloadPath,
+        format: &'m Format,
+        complete: &mut Option<&'m Format>,
+    ) -> Result<(), Undecodable> {
+        if complete.is_some_and(|known| std::ptr::eq(known, format)) {
+            return Ok(());
+        }
+        if path.is_gone_from(format) {
+            return Err(format!(
+                "{path} is in neither the message nor its schemas; if the field was renamed, correct the extension or \
+                 give the field an alias, and otherwise declare the path as optional"
+            )
+            .into());
+        }
+        if !Field::paths(&self.computed).any(|other| other.is_gone_from(format)) {
+            *complete = Some(format);
+        }
+        Ok(())
     }
 
     fn evaluate_rows(
@@ -98,13 +128,15 @@ impl Decoding {
     ) -> Result<(), CallFailure> {
         let (mut stopwatch, mut active) = (Stopwatch::start(false), Duration::ZERO);
         let (mut cells, mut first, mut bytes) = (Vec::with_capacity(rows.len() * self.computed.len()), 0, 0);
+        let mut complete = None;
         for (index, &row) in rows.iter().enumerate() {
             if active > DECODING_TIMEOUT {
                 let reason =
                     format!("decoding {} messages took longer than {DECODING_TIMEOUT:?}", rows.len());
                 return Err(CallFailure::new(CallFailureKind::Deadline, reason));
             }
-            let failure = self.decode(messages, row, &mut cells).map(|more| bytes += more).err();
+            let failure =
+                self.decode(messages, row, &mut cells, &mut complete).map(|more| bytes += more).err();
             if stopwatch.last_lap().elapsed() > YIELD_INTERVAL {
                 yield_cpu();
                 active += stopwatch.lap();

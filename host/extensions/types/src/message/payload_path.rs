@@ -1,11 +1,11 @@
 //! A value of the payload that an extension declares by its path and type. It has the value that CEL reads
-//! there. Where CEL fails because a member is absent, it is missing.
+//! there. Where CEL fails because a member is absent, it is missing, unless it is [required](PayloadPath::is_required).
 
 use std::borrow::Cow;
 use std::fmt;
 
 use weir_schema::decode::{
-    NANOS_PER_MILLI, PayloadRead, ReadExtent, Selection, Undecodable, Value, Written, names_of_path,
+    Format, NANOS_PER_MILLI, PayloadRead, ReadExtent, Selection, Undecodable, Value, Written, names_of_path,
 };
 
 use super::CellKind;
@@ -20,6 +20,8 @@ pub struct PayloadPath {
     pub names: Vec<String>,
     /// The type that it must have.
     pub kind: PathKind,
+    /// Whether a message fails if it has a schema definition, and neither that, the latest nor the payload has the path.
+    pub is_required: bool,
 }
 
 /// The type as which a path is read.
@@ -113,7 +115,7 @@ impl PathKind {
 }
 
 impl PayloadPath {
-    /// Parses a declaration.
+    /// Parses the declaration of a path that is not required.
     ///
     /// # Errors
     /// Fails if the path or the name of its kind is invalid.
@@ -124,7 +126,7 @@ impl PayloadPath {
                 "the path {path:.200?} has the unknown type {kind:.20?}; expected one of {names}"
             ));
         };
-        Ok(Self { names: names_of_path(path)?, kind })
+        Ok(Self { names: names_of_path(path)?, kind, is_required: false })
     }
 
     /// Returns what it reads. A record or a list fails the message, unless it is read as JSON.
@@ -133,24 +135,30 @@ impl PayloadPath {
         PayloadRead { path: self.names.iter().cloned().map(Some).collect(), extent }
     }
 
-    /// Finds its value in a payload that has been decoded with `selection`, which has the path.
+    /// Returns whether it is required, and the schemas of a format lack it.
+    pub(super) fn is_gone_from(&self, format: &Format) -> bool {
+        self.is_required && format.lacks_path(self.names.iter().map(|name| Some(name.as_str())))
+    }
+
+    /// Finds its value in a payload that has been decoded with `selection`, which has the path. Returns `None` if the
+    /// payload does not have it, not even as null.
     pub(super) fn value_in<'a>(
         &self,
         payload: &Value<'a>,
         selection: &Selection,
-    ) -> Result<Computed<'a>, Undecodable> {
+    ) -> Result<Option<Computed<'a>>, Undecodable> {
         let (mut value, mut selection) = (payload, selection);
         for (depth, name) in self.names.iter().enumerate() {
             match member(value, selection, name) {
                 Some(Some(found)) => (value, selection) = found,
-                Some(None) => return Ok(Computed::Missing),
+                Some(None) => return Ok(None),
                 None => {
                     let parent = Self { names: self.names[..depth].to_vec(), ..*self };
                     return Err(format!("{self} cannot be read, because {parent} is not an object").into());
                 }
             }
         }
-        self.kind.convert(value).ok_or_else(|| {
+        self.kind.convert(value).map(Some).ok_or_else(|| {
             format!("{self} is {}, but the extension reads it as {}", describe(value), self.kind.describe())
                 .into()
         })

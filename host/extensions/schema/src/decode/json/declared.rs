@@ -25,7 +25,7 @@ pub(in crate::decode) struct Declared<'a> {
 pub(super) type DeclaredKey = ([Vec<NodeId>; 2], [bool; 2]);
 
 /// Java declares `Object` as a record without fields, and writes its other classes in ways of their own.
-fn is_java(declared: Type<'_>) -> bool {
+pub(in crate::decode) fn is_java(declared: Type<'_>) -> bool {
     matches!(declared.kind(), NodeType::Record { name, .. } if name.starts_with("java."))
 }
 
