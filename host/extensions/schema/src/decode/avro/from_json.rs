@@ -2,7 +2,7 @@
 //!
 //! Source: the Avro specification, 1.12.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -63,6 +63,22 @@ fn encode_value(
                     Err(_left_out) => {}
                 }
             }
+            // Avro's own JSON wraps the value in an object, under the name of its branch.
+            if let Some(members) = parse::<BTreeMap<String, Raw<'_>>>(json).filter(|it| it.len() == 1)
+                && let Some((name, value)) = members.first_key_value()
+                && let Some((index, branch)) =
+                    (0..).zip(declared.branches()).find(|(_, it)| type_name(*it) == name)
+            {
+                // That encoding has bytes as Latin-1 text, which could also be valid base64.
+                if has_bytes(branch) {
+                    return Err(format!(
+                        "{path} is a union in Avro's own JSON, in which bytes have another form; write the bare value, \
+                         with bytes in base64 and decimals as numbers"
+                    )
+                    .into());
+                }
+                return Ok([long(index), encode_value(branch, value.get(), path, depth, budget)?].concat());
+            }
             let reason = if reasons.is_empty() { misfit() } else { reasons.join("; or ") };
             budget.charge(reason.len())?;
             return Err(reason.into());
@@ -104,6 +120,30 @@ fn encode_value(
         _ => bytes = encode_scalar(declared, json).ok_or_else(misfit)?,
     }
     Ok(bytes)
+}
+
+/// Returns the name by which Avro's own JSON chooses a branch of a union.
+fn type_name(branch: Type<'_>) -> &str {
+    match branch.kind() {
+        NodeType::Primitive(primitive) => primitive.name(),
+        NodeType::Array(_) => "array",
+        NodeType::Map(_) => "map",
+        NodeType::Union(_) => "union",
+        NodeType::Fixed { name, .. } | NodeType::Enum { name, .. } | NodeType::Record { name, .. } => name,
+    }
+}
+
+/// Returns whether a type is bytes, or has some in it.
+fn has_bytes(declared: Type<'_>) -> bool {
+    let (mut pending, mut seen) = (vec![declared], HashSet::new());
+    while let Some(next) = pending.pop() {
+        if matches!(next.kind(), NodeType::Primitive(Primitive::Bytes) | NodeType::Fixed { .. }) {
+            return true;
+        }
+        let fields = next.fields().iter().map(|field| next.at(field.schema));
+        pending.extend(next.branches().chain(next.items()).chain(fields).filter(|it| seen.insert(it.id)));
+    }
+    false
 }
 
 fn parse<'a, T: Deserialize<'a>>(json: &'a str) -> Option<T> {

@@ -101,6 +101,18 @@ fn sample_is_encoded_as_the_avro_library_reads_it() {
         (json!(["double", "long"]), "9007199254740993", union(1, Avro::Long(9_007_199_254_740_993))),
         (json!(["float", "double"]), "1e300", union(1, Avro::Double(1e300))),
         (json!(["bytes", "string"]), r#""lamp""#, union(1, Avro::String("lamp".into()))),
+        (json!(["null", "string"]), r#"{"string": "eu"}"#, union(1, Avro::String("eu".into()))),
+        (json!(["int", "long"]), r#"{"long": 1}"#, union(1, Avro::Long(1))),
+        (
+            json!(["null", record("shop.Address", &[("zip", json!(["null", "int"]))])]),
+            r#"{"shop.Address": {"zip": {"int": 7}}}"#,
+            union(1, Avro::Record(vec![("zip".into(), union(1, Avro::Int(7)))])),
+        ),
+        (
+            json!(["null", { "type": "array", "items": "int" }]),
+            r#"{"array": [1]}"#,
+            union(1, Avro::Array(vec![Avro::Int(1)])),
+        ),
         (json!("float"), r#""-Infinity""#, Avro::Float(f32::NEG_INFINITY)),
         (json!({ "type": "array", "items": "int" }), "[1, 2]", Avro::Array(vec![Avro::Int(1), Avro::Int(2)])),
         (defaults, "{}", Avro::Record(filled.into())),
@@ -144,6 +156,9 @@ fn sample_that_does_not_fit_names_the_place() {
         (json!({ "type": "int", "logicalType": "date" }), r#""25-06-01""#, "a date"),
         (json!({ "type": "int", "logicalType": "time-millis" }), r#""1_0s""#, "a duration"),
         (uuid, r#""123e4567-e89b-12d3-a456-42661417400-""#, "a UUID"),
+        (json!(["null", "bytes"]), r#"{"bytes": "abcd"}"#, "write the bare value"),
+        (json!(["null", record("R", &[("d", decimal(1))])]), r#"{"R": {"d": "a"}}"#, "write the bare value"),
+        (json!(["null", "int"]), r#"{"int": "7"}"#, "an integer of 32 bits"),
         (json!(["null", "int", "string"]), "true", "an integer of 32 bits; or payload must be a string"),
     ] {
         assert_fails(encoded(&definition, json), reason);
@@ -154,7 +169,8 @@ fn sample_that_does_not_fit_names_the_place() {
 fn fuzz_samples() {
     let (definition, json) = sample_as_json();
     let schema = schema(SchemaKind::Avro, definition.to_string(), &[]).unwrap();
-    weir_fuzz::fuzz(&[json.into()], |bytes, _| {
+    let wrapped = json.replace(r#""text":"eu""#, r#""text":{"string":"eu"}"#);
+    weir_fuzz::fuzz(&[json.into(), wrapped.into()], |bytes, _| {
         drop(avro_from_json(&schema, &String::from_utf8_lossy(bytes)));
     });
 }
