@@ -39,10 +39,12 @@ impl Moment {
         }
     }
 
-    /// Returns the time that a value spells out: RFC 3339 text, or one of [Jackson's lists](Time::from_parts).
+    /// Returns the time that a value spells out: ISO 8601 text with an offset, or one of [Jackson's lists](Time::from_parts).
     pub(crate) fn spelled(value: &dyn Val) -> Option<Self> {
         if let Some(text) = value::text(value) {
-            return DateTime::parse_from_rfc3339(text).ok().map(|time| Self::at(time.to_utc()));
+            let strict = DateTime::parse_from_rfc3339(text).ok().map(|time| Self::at(time.to_utc()));
+            let loose = || Self::parse_loosely(text).filter(|(_, has_offset)| *has_offset);
+            return strict.or_else(|| Some(loose()?.0));
         }
         let items = value.downcast_ref::<CelList>()?.inner().iter();
         Time::from_parts(items.map(|item| value::integer(&**item)?.try_into().ok())).map(Self::from)

@@ -128,3 +128,27 @@ fn times_compare_as_text_only_where_that_is_their_order() {
         }
     }
 }
+
+/// The texts are those of Python's `strftime("%z")`, Java's `OffsetDateTime` and `ZonedDateTime`, and PostgreSQL.
+#[test]
+fn text_with_any_offset_is_a_time() {
+    for time in [
+        "2025-07-01T12:00:00+0000",
+        "2025-07-01T14:00:00.000+0200",
+        "2025-07-01T12:00Z",
+        "2025-07-01T06:30-05:30",
+        "2025-07-01T14:00+02:00[Europe/Berlin]",
+        "2025-07-01 14:00:00+02",
+    ] {
+        for expression in [
+            "payload.t == timestamp(1751371200) && payload.t > publish_time && payload.t.getHours() == 12",
+            "timestamp(payload.t) - duration('12h') == timestamp('2025-07-01T00:00:00Z')",
+            &format!("timestamp({time:?}) == timestamp(1751371200)"),
+        ] {
+            assert_eq!(with(expression, format!("{time:?}")), Ok(true), "{expression} of {time}");
+        }
+    }
+    for local in [r#""2025-07-01T12:00:00""#, r#""2025-07-01T12:00""#, r#""2025-07-01T12:00+""#] {
+        assert_fails(with(SINCE_2020, local), "not an RFC 3339 time");
+    }
+}
