@@ -53,4 +53,4 @@ pub use comparisons::compared_types;
 pub use compile::{CelError, MAX_CEL_EXPRESSION};
 pub use filter::CelFilter;
 pub use lint::{Findings, check_paths};
-pub use reach::payload_reads;
+pub use reach::{key_reads, payload_reads};

@@ -245,12 +245,13 @@ impl<'a> Linter<'a> {
             Shape::Unknown => return None,
             Shape::Map(index) => return Some((Typed { index: *index, name, ..*parent }, false)),
             Shape::Record(fields) => match fields.get(field) {
-                Some(&ShapeField { shape, hides_default }) => {
+                Some(&ShapeField { shape, hides_default, .. }) => {
                     return Some((Typed { index: shape, name, ..*parent }, hides_default));
                 }
                 None => {
                     self.found.has_unknown_field = true;
-                    let advice = advice(field, fields.keys(), "fields");
+                    let names = fields.iter().filter(|(_, field)| !field.is_alias).map(|(name, _)| name);
+                    let advice = advice(field, names, "fields");
                     format!("{name} is not in the topic's latest schema{advice}")
                 }
             },

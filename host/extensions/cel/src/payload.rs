@@ -107,6 +107,7 @@ pub(crate) fn to_cel<'a>(value: Value<'a>) -> Box<dyn Val + 'a> {
             }
         }
         Value::Unset { default, has_presence } => value::unset(to_cel(*default), has_presence),
+        Value::Aliased(record, aliases) => noted(to_cel(*record), Note::Aliases(aliases)),
         Value::List(items) => Box::new(CelList::from(items.into_iter().map(to_cel).collect::<Vec<_>>())),
         Value::Map(entries) => {
             let entry = |(key, value)| Some((CelMapKey::try_from(to_cel(key)).ok()?, to_cel(value)));

@@ -46,9 +46,19 @@ pub fn payload_reads(expression: &str) -> Vec<PayloadRead> {
     parse(expression).map_or(vec![PayloadRead::ALL], |tree| trace(&tree, ReadExtent::Presence))
 }
 
+/// Like [`payload_reads`], for the decoded key.
+pub fn key_reads(expression: &str) -> Vec<PayloadRead> {
+    let roots = [("decoded_key", Origin::Selected)];
+    parse(expression).map_or(vec![PayloadRead::ALL], |tree| trace_from(&roots, &tree, ReadExtent::Presence))
+}
+
 fn trace(tree: &IdedExpr, searched: ReadExtent) -> Vec<PayloadRead> {
-    let root = |name: &str, origin| (name.to_owned(), vec![Part { origin, ..Part::default() }]);
-    let variables = vec![root("payload", Origin::Selected), root("payload_text", Origin::Unbounded)];
+    trace_from(&[("payload", Origin::Selected), ("payload_text", Origin::Unbounded)], tree, searched)
+}
+
+fn trace_from(roots: &[(&str, Origin)], tree: &IdedExpr, searched: ReadExtent) -> Vec<PayloadRead> {
+    let root = |&(name, origin): &(&str, Origin)| (name.to_owned(), vec![Part { origin, ..Part::default() }]);
+    let variables = roots.iter().map(root).collect();
     let mut tracer = Tracer { variables, reads: Vec::new(), searched };
     tracer.consume(tree, ReadExtent::Leaf);
     tracer.reads

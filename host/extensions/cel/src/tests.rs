@@ -1,3 +1,4 @@
+mod evolution;
 mod paths;
 mod plan;
 mod schemas;
@@ -30,9 +31,12 @@ fn compile(expression: &str) -> Result<CelFilter, CelError> {
 }
 
 fn format(kind: &str, definition: &Value) -> Format {
+    Format::new(FormatSpec { writer: Some(schema(kind, definition)), ..FormatSpec::default() })
+}
+
+fn schema(kind: &str, definition: &Value) -> Arc<Schema> {
     let kind = serde_json::from_value(kind.into()).unwrap();
-    let writer = Some(Arc::new(Schema { kind, data: definition.to_string().into(), ..Schema::default() }));
-    Format::new(FormatSpec { writer, ..FormatSpec::default() })
+    Arc::new(Schema { kind, data: definition.to_string().into(), ..Schema::default() })
 }
 
 fn batch<'a>(filter: &CelFilter, payload: &[u8], format: Option<&'a Format>, n: usize) -> Messages<'a> {

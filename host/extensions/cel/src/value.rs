@@ -16,6 +16,7 @@ use cel::common::types::{
     CelBool, CelDouble, CelInt, CelMap, CelMapKey, CelNull, CelString, CelUInt, DYN_TYPE, Kind, Type,
 };
 use cel::common::value::{Builtin, BuiltinRef, CowVal, StaticVal, Val};
+use weir_schema::decode::Aliases;
 
 use crate::moment::Moment;
 
@@ -33,6 +34,8 @@ pub(crate) enum Note {
     Topic,
     /// The value can also be read as this one.
     Also(Arc<dyn Val>),
+    /// The map is a record whose fields have former names.
+    Aliases(Aliases),
     /// The field is null or has its default because it is not set, so `has` is false.
     Unset {
         inner: Option<Box<Note>>,
@@ -192,8 +195,22 @@ pub(crate) fn is_null(value: &dyn Val) -> bool {
     value.downcast_ref::<CelNull>().is_some()
 }
 
-/// Returns a field of a value, or `None` if the value is not a map or lacks the field.
+/// Returns the name of the member of a record that an alias stands for.
+pub(crate) fn behind_alias<'b>(record: &'b (dyn Val + '_), alias: &str) -> Option<&'b str> {
+    match outer_note(record)? {
+        Note::Aliases(aliases) => aliases.member(alias),
+        // Its omitted nulls have the same aliases.
+        Note::Also(omitted) => behind_alias(&**omitted, alias),
+        _ => None,
+    }
+}
+
+/// Returns a field of a value by its name or an alias, or `None` if the value is not a map or lacks the field.
 pub(crate) fn field<'a>(value: &'a (dyn Val + 'a), name: &'a str) -> Option<&'a (dyn Val + 'a)> {
+    member(value, name).or_else(|| member(value, behind_alias(value, name)?))
+}
+
+fn member<'a>(value: &'a (dyn Val + 'a), name: &'a str) -> Option<&'a (dyn Val + 'a)> {
     let get = |map: &'a (dyn Val + 'a)| map.downcast_ref::<CelMap>()?.inner().get(&CelMapKey::from(name));
     get(value).or_else(|| get(any_alternative(value)?)).map(|field| &**field)
 }

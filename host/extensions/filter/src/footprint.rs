@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use weir_registry::ConfiguredExtension;
-use weir_schema::decode::{Effect, PayloadRead};
+use weir_schema::decode::{Effect, Format, PayloadRead};
 use weir_text::{Reason, Remedy, reason};
 use weir_types::message::PayloadPath;
 use weir_types::{ClassName, Field};
@@ -17,11 +17,12 @@ use crate::builtins::CEL;
 use crate::redact::{self, Rules};
 
 /// What a step reads or changes.
+#[derive(Clone)]
 pub(crate) enum Footprint {
     /// A filter, with its fields and the parts of the payload among them.
     Reads(Arc<[Field]>, Vec<PayloadRead>),
     /// `weir.Redact`.
-    Redacts(Rules),
+    Redacts(Arc<Rules>),
     /// Another transform, which does not declare what it changes, or a step that is not called.
     Unknown,
 }
@@ -31,7 +32,7 @@ impl Footprint {
         let fields = Arc::clone(extension.fields());
         let config = || serde_json::from_str::<Value>(extension.config()).unwrap_or_default();
         match extension.class().as_str() {
-            redact::CLASS => Rules::new(&config(), true).map_or(Self::Unknown, Self::Redacts),
+            redact::CLASS => Rules::new(&config(), true).map(Arc::new).map_or(Self::Unknown, Self::Redacts),
             CEL => {
                 Self::Reads(fields, weir_cel::payload_reads(config()["expression"].as_str().unwrap_or("?")))
             }
@@ -80,7 +81,21 @@ impl Footprint {
     }
 }
 
+/// Returns the steps with what they read in messages of a format. An alias also reads the field that it stands for.
+pub(crate) fn through_aliases(links: &[Link], format: &Format) -> Vec<Link> {
+    let mut links = links.to_vec();
+    for link in &mut links {
+        if let Footprint::Reads(_, reads) = &mut link.footprint {
+            // Of equal effects, the last is reported, which is then the one that the filter names.
+            let renamed = Vec::from_iter(reads.iter().flat_map(|read| format.behind_aliases(read)));
+            reads.splice(..0, renamed);
+        }
+    }
+    links
+}
+
 /// A step of a chain.
+#[derive(Clone)]
 pub(crate) struct Link {
     pub(crate) class: ClassName,
     /// `None` for a consumer's filter.

@@ -7,12 +7,13 @@
 //! | --- | --- |
 //! | `value`, `selection`, `budget` | The result, the parts of it that are wanted, and what it may cost |
 //! | `json`, `avro`, `protobuf`, `primitive` | One decoder for each encoding |
-//! | `hints` | What an Avro definition says about a value: units, defaults and aliases |
+//! | `hints`, `aliases` | What an Avro definition says about a value: units, defaults and aliases |
 //! | `codec`, `format` | Choose the decoder for a message's schema |
 //! | `redaction` | Rules that hide values; the `redact` module of each encoding applies them |
 //! | `json_text` | Writes a value as JSON |
 //! | `shape` | The fields and types that a schema allows, for checking an expression |
 
+mod aliases;
 mod avro;
 mod budget;
 mod codec;
@@ -31,6 +32,7 @@ mod value;
 
 use weir_text::Reason;
 
+pub use aliases::Aliases;
 pub use avro::from_json::avro_from_json;
 pub use avro::layout::has_moved_fields;
 pub use budget::{BYTES_PER_STEP, Budget, MAX_STEPS};

@@ -112,7 +112,8 @@ fn find<'b, 'v>(container: &'b (dyn Val + 'v), key: &dyn Val) -> Found<'b, 'v> {
         Some(names) => names.into_iter().find_map(|name| map.get(&CelString::from(name)).ok()),
         None => map.get(alternative(key)?).ok(),
     };
-    match map.get(key).or_else(|error| by_other_reading().ok_or(error)) {
+    let by_alias = || map.get(&CelString::from(value::behind_alias(container, value::text(key)?)?)).ok();
+    match map.get(key).or_else(|error| by_other_reading().or_else(by_alias).ok_or(error)) {
         Ok(CowVal::Borrowed(item)) => Ok(Some(item)),
         Err(ExecutionError::NoSuchKey(_)) => Ok(None),
         _ => Err(wrong_types("[]", &[container, key])),

@@ -35,23 +35,36 @@ impl MessageFilter for Spy {
     }
 }
 
+/// Returns the cell of the first field, or the reason for which the message fails.
+pub(super) fn first_cell(
+    (fields, kind): (&[Field], &'static str),
+    payload: Option<&[u8]>,
+    format: Option<&Format>,
+) -> Result<Option<String>, String> {
+    let ((sender, receiver), (report, reasons)) = (channel(), channel());
+    let mut filter = Decoding::around(Box::new(Spy(kind, sender)), &fields.into(), move |reason| {
+        assert!(!reason.to_string().contains("Secret"));
+        report.send(reason.to_string()).unwrap();
+    });
+    let mut messages = batch(&compile("payload == 1").unwrap(), payload.unwrap_or_default(), format, 1);
+    messages.encodings_mut(0)[0].is_null = payload.is_none();
+    let mut verdicts = Vec::new();
+    filter.evaluate(&messages, &[0], &mut verdicts).unwrap();
+    receiver.try_recv().map_err(|_uncalled| {
+        assert_eq!(verdicts, [Verdict::Failed]);
+        reasons.try_recv().unwrap()
+    })
+}
+
 /// Fails if the message does.
-fn declared(
+pub(super) fn declared(
     path: &str,
     kind: &'static str,
     payload: &[u8],
     format: Option<&Format>,
 ) -> Result<Option<String>, ()> {
-    let (sender, receiver) = channel();
-    let fields = [Field::Path(PayloadPath::new(path, kind).unwrap().into())].into();
-    let mut filter = Decoding::around(Box::new(Spy(kind, sender)), &fields, |reason| {
-        assert!(!reason.to_string().contains("Secret"));
-    });
-    let mut verdicts = Vec::new();
-    filter
-        .evaluate(&batch(&compile("payload == 1").unwrap(), payload, format, 1), &[0], &mut verdicts)
-        .unwrap();
-    receiver.try_recv().map_err(|_uncalled| assert_eq!(verdicts, [Verdict::Failed]))
+    let fields = [Field::Path(PayloadPath::new(path, kind).unwrap().into())];
+    first_cell((&fields, kind), Some(payload), format).map_err(drop)
 }
 
 fn avro_text(text: &str) -> Vec<u8> {
@@ -67,7 +80,7 @@ fn field(number: u8, value: Result<u64, &[u8]>) -> Vec<u8> {
     }
 }
 
-fn protobuf_format() -> Format {
+pub(super) fn protobuf_format() -> Format {
     use base64::Engine as _;
     let text = |number, text: &str| field(number, Err(text.as_bytes()));
     let member = |name, number, label, kind, of: &str| {
@@ -229,5 +242,36 @@ fn integer_key_of_a_protobuf_map_is_named_by_its_digits() {
             Ok(holds),
             "{expression}"
         );
+    }
+}
+
+#[test]
+fn float_keeps_the_digits_of_an_integer_or_fails() {
+    for (number, expected) in [
+        ("9007199254740992", Some("9007199254740992.0")),
+        ("9007199254740993", None),
+        ("-1834567890123456789", None),
+        ("18446744073709551615", None),
+        ("123456789012345678901234567890", None),
+        ("1152921504606846976", Some("1.152921504606847e18")),
+        // JavaScript writes that double like this.
+        ("1152921504606847000", Some("1.152921504606847e18")),
+        ("0.10000000000000000555", Some("0.1")),
+        ("1.0000000000000000001e30", Some("1e30")),
+    ] {
+        let found = declared("a", "f64", format!(r#"{{"a": {number}}}"#).as_bytes(), None);
+        assert_eq!(found, expected.map(|it| Some(it.to_owned())).ok_or(()), "{number}");
+    }
+}
+
+#[test]
+fn text_that_is_built_for_paths_counts_towards_the_budget() {
+    let payload = json!({ "a": "x".repeat(1 << 20) }).to_string();
+    let path = |kind| Field::Path(PayloadPath::new("a", kind).unwrap().into());
+    for field in [path("json"), path("text"), Field::DecodedPayload] {
+        let read =
+            |copies| first_cell((&vec![field.clone(); copies], "json"), Some(payload.as_bytes()), None);
+        assert!(read(4).is_ok(), "{field}");
+        super::assert_fails(read(256).map(|_| true), "more than 250000 steps");
     }
 }

@@ -6,7 +6,7 @@ use weir_schema::decode::Format;
 use super::{assert_fails, compile, format, run};
 
 #[track_caller]
-fn assert_true(format: &Format, payload: &[u8], expressions: &[&str]) {
+pub(super) fn assert_true(format: &Format, payload: &[u8], expressions: &[&str]) {
     for expression in expressions {
         for (text, expected) in [((*expression).to_owned(), true), (format!("!({expression})"), false)] {
             assert_eq!(run(&mut compile(&text).unwrap(), payload, Some(format)), Ok(expected), "{text}");

@@ -9,7 +9,7 @@ use weir_types::Messages;
 
 use super::{CallableFilter, Chain, PauseReason, Paused, Pinned};
 use crate::binding::OnFailure;
-use crate::footprint::{Conflict, Footprint, Link, arrange};
+use crate::footprint::{Conflict, Footprint, Link, arrange, through_aliases};
 
 type Steps = [Result<CallableFilter, Unavailable>];
 
@@ -85,6 +85,7 @@ impl Pinned {
             if format.has_distinct_paths() && !run.iter().any(|it| it.may_be_mislabelled) {
                 continue;
             }
+            let links = &through_aliases(links, format);
             if let Some(Conflict { step, reason }) =
                 arrange(&Vec::from_iter(links), format.other_names()).1.pop()
             {

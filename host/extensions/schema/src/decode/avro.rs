@@ -12,6 +12,7 @@ pub(super) mod redact;
 
 use std::collections::HashSet;
 
+use super::aliases::SelectedAliases;
 use super::budget::FIELDS_PER_STEP;
 use super::hints::{Definition, Meaning, Type};
 use super::{Budget, Decoded, Selection, Value, deeper, from_zigzag, take, take_array, take_varint, utf8};
@@ -32,7 +33,7 @@ pub(super) fn decode<'a>(
     budget: &mut Budget,
 ) -> Decoded<Value<'a>> {
     let values_left = BASE_VALUES + data.len() * VALUES_PER_BYTE;
-    let mut input = Input { rest: data, values_left, may_end_early, budget };
+    let mut input = Input { rest: data, values_left, may_end_early, is_latest: reader.is_none(), budget };
     let value = input.value(writer.root(), reader.map(Definition::root), selection, 0)?;
     match input.rest.len() {
         0 => Ok(value),
@@ -44,6 +45,8 @@ struct Input<'a, 'b> {
     rest: &'a [u8],
     values_left: usize,
     may_end_early: bool,
+    /// Whether the writer's schema is the latest, whose aliases a path follows.
+    is_latest: bool,
     budget: &'b mut Budget,
 }
 
@@ -116,7 +119,13 @@ impl<'a> Input<'a, '_> {
             (Primitive::Int | Primitive::Long, Some(Primitive::Float | Primitive::Double)) => {
                 Value::Double(self.long()? as f64)
             }
-            (Primitive::Int | Primitive::Long, _) => meant.integer(self.long()?),
+            (Primitive::Int | Primitive::Long, _) => {
+                let mut number = meant.integer(self.long()?);
+                if let Some(reader) = reader {
+                    reader.give_unit(&mut number);
+                }
+                number
+            }
             (Primitive::Float, _) => Value::float(f32::from_le_bytes(take_array(&mut self.rest)?)),
             (Primitive::Double, _) => Value::Double(f64::from_le_bytes(take_array(&mut self.rest)?)),
             (Primitive::Bytes, Some(Primitive::String)) | (Primitive::String, Some(Primitive::Bytes)) => {
@@ -179,6 +188,8 @@ impl<'a> Input<'a, '_> {
     ) -> Decoded<Value<'a>> {
         self.budget.charge(wanted.len())?;
         let mut values = vec![None; wanted.len()];
+        let types = (Some(writer), self.latest(writer, reader));
+        let aliases = SelectedAliases::new(types, wanted, |field| &field.name);
         for field in writer.fields() {
             if self.lacks(field, depth) {
                 reader = Some(writer);
@@ -192,14 +203,19 @@ impl<'a> Input<'a, '_> {
                     values[index] = Some(self.value(writer.at(field.schema), read.read_as, part, depth)?);
                 }
             }
+            if !aliases.0.is_empty() {
+                for &(_, index) in &aliases.0[aliases.of(read.new_name.unwrap_or(&field.name))] {
+                    (self.rest, is_read) = (start, true);
+                    let part = &wanted[index].1;
+                    values[index] = Some(self.value(writer.at(field.schema), read.read_as, part, depth)?);
+                }
+            }
             if !is_read {
                 self.skip(writer.at(field.schema), depth)?;
             }
         }
         for (value, (name, _)) in values.iter_mut().zip(wanted).filter(|(value, _)| value.is_none()) {
-            if let Some((reader, field)) = reader.and_then(|reader| Some((reader, reader.field(name)?)))
-                && field.name == *name
-            {
+            if let Some((reader, field)) = reader.and_then(|reader| Some((reader, reader.field(name)?))) {
                 *value = reader.default_of(field, depth, self.budget)?;
             }
         }
@@ -213,6 +229,9 @@ impl<'a> Input<'a, '_> {
         selection: &Selection,
         depth: usize,
     ) -> Decoded<Value<'a>> {
+        let aliases = self.latest(writer, reader).and_then(Type::aliases);
+        let widened = aliases.and_then(|aliases| aliases.widen(selection));
+        let selection = widened.as_ref().unwrap_or(selection);
         let (mut entries, mut renamed) = (Vec::new(), HashSet::new());
         for field in writer.fields() {
             if self.lacks(field, depth) {
@@ -233,20 +252,26 @@ impl<'a> Input<'a, '_> {
                 entries.push((self.budget.keep(Value::text(name))?, value));
             }
         }
-        let Some(reader) = reader else { return Ok(Value::Map(entries)) };
+        let Some(reader) = reader else { return Ok(Value::record(entries, aliases)) };
         if let Selection::Members(_) = selection {
             self.budget.charge(reader.fields().len() / FIELDS_PER_STEP)?;
         }
         for field in reader.fields() {
             if selection.keeps(&field.name)
-                && !has_field(writer, &field.name)
+                && !writer.has_field(&field.name)
                 && !renamed.contains(&field.name)
             {
                 let name = self.budget.keep(Value::text(&field.name))?;
                 entries.extend(reader.default_of(field, depth, self.budget)?.map(|default| (name, default)));
             }
         }
-        Ok(Value::Map(entries))
+        Ok(Value::record(entries, aliases))
+    }
+
+    /// Returns a value's type in the latest schema.
+    #[inline]
+    fn latest(&self, writer: Type<'a>, reader: Option<Type<'a>>) -> Option<Type<'a>> {
+        if self.is_latest { Some(writer) } else { reader }
     }
 
     /// Returns whether the data was written before this field was added.
@@ -335,12 +360,8 @@ impl<'a> Counterpart<'a> {
         let read_as = Some(reader.at(field.schema));
         match field.name == written.name {
             true => Self { read_as, new_name: None },
-            false if has_field(writer, &field.name) => Self::default(),
+            false if writer.has_field(&field.name) => Self::default(),
             false => Self { read_as, new_name: Some(&field.name) },
         }
     }
-}
-
-fn has_field(record: Type<'_>, name: &str) -> bool {
-    record.field(name).is_some_and(|field| field.name == name)
 }

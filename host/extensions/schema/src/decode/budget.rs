@@ -28,6 +28,15 @@ impl Budget {
         Ok(())
     }
 
+    /// Pays for text that is built from decoded values.
+    ///
+    /// # Errors
+    /// Fails if that exhausts the budget.
+    #[inline]
+    pub fn charge_text(&mut self, bytes: usize) -> Decoded<()> {
+        self.charge(bytes / BYTES_PER_STEP)
+    }
+
     /// Pays for a value, without its items.
     #[inline]
     pub(super) fn keep<'a>(&mut self, value: Value<'a>) -> Decoded<Value<'a>> {

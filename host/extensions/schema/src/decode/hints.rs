@@ -8,7 +8,8 @@ use serde_json::Value as Json;
 
 use super::value::NANOS_PER_DAY;
 use super::{
-    BYTES_PER_STEP, Budget, Decoded, NANOS_PER_MILLI, Value, deeper, from_zigzag, json, take, take_varint,
+    Aliases, BYTES_PER_STEP, Budget, Decoded, NANOS_PER_MILLI, Value, deeper, from_zigzag, json, take,
+    take_varint,
 };
 use crate::avro::json::as_double;
 use crate::avro::{AvroSchema, Field, Node, NodeId, NodeType, Primitive};
@@ -28,6 +29,8 @@ pub(super) struct Definition {
     meanings: Vec<Meaning>,
     /// For each record, the index of the field with a name or alias.
     fields: Vec<HashMap<String, usize>>,
+    /// For each node, the aliases of its fields.
+    aliases: Vec<Option<Aliases>>,
     type_aliases: std::collections::HashMap<String, String>,
     /// Whether defaults are read as in Java. Its consumers apply none to JSON.
     has_java_defaults: bool,
@@ -82,9 +85,16 @@ impl Definition {
             indexes.extend(fields.iter().map(|field| field.name.clone()).zip(0..));
             indexes
         });
-        let (fields, meanings) = (fields.collect(), nodes.iter().map(meaning).collect());
+        let (fields, meanings) = (Vec::from_iter(fields), nodes.iter().map(meaning).collect());
+        let type_aliases = aliases.types;
+        let aliases = nodes.iter().zip(&fields).map(|(node, indexes)| {
+            let NodeType::Record { fields, .. } = &node.node_type else { return None };
+            let names = indexes.iter().map(|(name, index)| (name.as_str(), fields[*index].name.as_str()));
+            Aliases::new(names.filter(|(alias, name)| alias != name))
+        });
+        let aliases = aliases.collect();
         let has_java_defaults = schema.kind == SchemaKind::Avro;
-        Ok(Self { root, nodes, meanings, fields, type_aliases: aliases.types, has_java_defaults })
+        Ok(Self { root, nodes, meanings, fields, aliases, type_aliases, has_java_defaults })
     }
 
     pub(super) fn root(&self) -> Type<'_> {
@@ -222,7 +232,17 @@ impl<'a> Type<'a> {
         self.index_of(name).map(|index| &self.fields()[index])
     }
 
-    /// Returns the index of that field.
+    /// Returns whether a field of a record has this name. An alias does not count.
+    pub(super) fn has_field(self, name: &str) -> bool {
+        self.field(name).is_some_and(|field| field.name == name)
+    }
+
+    #[inline]
+    pub(super) fn aliases(self) -> Option<&'a Aliases> {
+        self.definition.aliases[self.id].as_ref()
+    }
+
+    /// Returns the index of the field that has this name or alias.
     pub(super) fn index_of(self, name: &str) -> Option<usize> {
         self.definition.fields[self.id].get(name).copied()
     }
@@ -282,6 +302,22 @@ impl<'a> Type<'a> {
         match (self.meaning(), self.kind()) {
             (Meaning::Time { unit, is_span }, _) => Value::counted_time(number, unit, is_span),
             _ => Value::Int(number),
+        }
+    }
+
+    /// Gives a time the unit of this type, if it has one.
+    #[inline]
+    pub(super) fn give_unit(self, value: &mut Value<'_>) {
+        match value {
+            Value::Time(time) => {
+                if let Meaning::Time { unit, is_span } = self.meaning()
+                    && is_span == time.is_span
+                {
+                    time.unit = unit;
+                }
+            }
+            Value::Both(both) => self.give_unit(&mut both[1]),
+            _ => {}
         }
     }
 
@@ -379,7 +415,7 @@ impl<'a> Type<'a> {
                     let name = budget.keep(Value::text(&field.name))?;
                     Ok((name, branch.at(field.schema).default(json, depth, budget)?))
                 };
-                Value::Map(fields.iter().map(field).collect::<Decoded<_>>()?)
+                Value::record(fields.iter().map(field).collect::<Decoded<_>>()?, branch.aliases())
             }
         };
         budget.keep(value)

@@ -17,9 +17,13 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
 use self::scanner::Scanner;
+use super::aliases::{SelectedAliases, written_name};
 use super::budget::FIELDS_PER_STEP;
 use super::hints::{Definition, Meaning, Type};
-use super::{Budget, Decoded, NANOS_PER_SECOND, Selection, Time, Value, Written, deeper, utf8};
+use super::{
+    Aliases, BYTES_PER_STEP, Budget, Decoded, NANOS_PER_MILLI, NANOS_PER_SECOND, Selection, Time, Value,
+    Written, deeper, utf8,
+};
 use crate::avro::{NodeType, Primitive};
 
 /// A number with more digits is not the shortest form of a double, so its digits are kept.
@@ -64,6 +68,14 @@ impl<'a> Hint<'a> {
         Self { writer: self.writer.and_then(&part), reader: self.reader.and_then(&part) }
     }
 
+    #[inline]
+    fn with_unit(self, mut value: Value<'a>) -> Value<'a> {
+        for declared in [self.writer, self.reader].into_iter().flatten() {
+            declared.give_unit(&mut value);
+        }
+        value
+    }
+
     fn member(self, name: &str) -> Self {
         self.map(|parent| parent.items().or_else(|| Some(parent.at(parent.field(name)?.schema))))
     }
@@ -89,12 +101,12 @@ impl<'a> Input<'a, '_> {
                     items.push(self.value(item, selection.of_item(), depth)?);
                     has_more = self.scanner.next(b']')?;
                 }
-                list(items, hint.writer)
+                hint.with_unit(list(items, hint.writer))
             }
             (b'"', _) => text(self.scanner.string()?, hint.writer)?,
             _ => match self.scanner.word() {
                 Some(word) => word,
-                None => number(self.scanner.number()?, hint.writer)?,
+                None => hint.with_unit(number(self.scanner.number()?, hint.writer)?),
             },
         };
         self.budget.keep(value)
@@ -108,9 +120,17 @@ impl<'a> Input<'a, '_> {
     ) -> Decoded<Value<'a>> {
         self.budget.charge(wanted.len())?;
         let mut values = vec![None; wanted.len()];
+        let aliases = SelectedAliases::new((hint.writer, hint.reader), wanted, |field| {
+            written_name(field, hint.writer)
+        });
+        // A member with the alias itself as its name takes precedence, and may come later.
+        let mut starts = vec![None; aliases.0.len()];
         let mut has_more = self.scanner.open(b'}');
         while has_more {
             let name = self.scanner.name()?;
+            if !starts.is_empty() {
+                starts[aliases.of(&name)].fill(Some(self.scanner));
+            }
             match selection.field(name.as_bytes()) {
                 Some((index, part)) => values[index] = Some(self.value(hint.member(&name), part, depth)?),
                 None => self.scanner.skip()?,
@@ -118,6 +138,18 @@ impl<'a> Input<'a, '_> {
             has_more = self.scanner.next(b'}')?;
         }
         let Some(reader) = hint.reader else { return Ok(Value::Selected(values)) };
+        for (&(name, index), start) in aliases.0.iter().zip(starts) {
+            values[index] = match (values[index].take(), start) {
+                (None, Some(start)) => {
+                    Some(self.reread(start, hint.member(name), &wanted[index].1, depth)?)
+                }
+                (None, None) => match reader.field(name).filter(|field| field.name == name) {
+                    Some(field) => reader.default_of(field, depth, self.budget)?,
+                    None => None,
+                },
+                (own, _) => own,
+            };
+        }
         for (value, (name, _)) in values.iter_mut().zip(wanted).filter(|(value, _)| value.is_none()) {
             if let Some(field) = reader.field(name).filter(|field| field.name == *name) {
                 *value = reader.default_of(field, depth, self.budget)?;
@@ -126,7 +158,41 @@ impl<'a> Input<'a, '_> {
         Ok(Value::Selected(values))
     }
 
+    /// Decodes a value that has been passed. Skipping is free only because each byte is skipped once.
+    fn reread(
+        &mut self,
+        start: Scanner<'a>,
+        hint: Hint<'a>,
+        selection: &Selection,
+        depth: usize,
+    ) -> Decoded<Value<'a>> {
+        let mut input = Input { scanner: start, budget: self.budget };
+        let value = input.value(hint, selection, depth)?;
+        input.budget.charge((input.scanner.offset() - start.offset()) / BYTES_PER_STEP)?;
+        Ok(value)
+    }
+
+    /// Returns the aliases of an object, which lead to the names of the message's own schema.
+    fn aliases(&mut self, Hint { writer, reader }: Hint<'a>) -> Decoded<Option<Aliases>> {
+        let Some((reader, aliases)) = reader.and_then(|it| Some((it, it.aliases()?))) else {
+            return Ok(None);
+        };
+        if writer.is_none_or(|writer| std::ptr::eq(writer.definition, reader.definition)) {
+            return Ok(Some(aliases.clone()));
+        }
+        let mut pairs = Vec::new();
+        for alias in aliases.names() {
+            let field = reader.renamed_field(alias, writer);
+            self.budget.charge(1 + field.map_or(0, |field| field.aliases.len()) / FIELDS_PER_STEP)?;
+            pairs.extend(field.map(|field| (alias, written_name(field, writer))));
+        }
+        Ok(Aliases::new(pairs.into_iter()))
+    }
+
     fn whole_object(&mut self, hint: Hint<'a>, selection: &Selection, depth: usize) -> Decoded<Value<'a>> {
+        let aliases = self.aliases(hint)?;
+        let widened = aliases.as_ref().and_then(|aliases| aliases.widen(selection));
+        let selection = widened.as_ref().unwrap_or(selection);
         let mut entries = Vec::new();
         let mut has_more = self.scanner.open(b'}');
         while has_more {
@@ -152,11 +218,8 @@ impl<'a> Input<'a, '_> {
             }
         }
         // Java gives every reference a null default, and omits nulls. As entries, they would change `in` and `size`.
-        Ok(if nulls.is_empty() {
-            Value::Map(entries)
-        } else {
-            Value::both(Value::Map(entries), Value::Map(nulls))
-        })
+        let record = |entries| Value::record(entries, aliases.as_ref());
+        Ok(if nulls.is_empty() { record(entries) } else { Value::both(record(entries), record(nulls)) })
     }
 }
 
@@ -227,7 +290,8 @@ fn number<'a>(digits: &'a str, declared: Option<Type<'a>>) -> Decoded<Value<'a>>
     if let Some(Meaning::Time { is_span, .. } | Meaning::JavaTime { is_span }) = declared.map(Type::meaning)
         && let Some(nanos) = jackson_nanos(digits, is_span)
     {
-        return Ok(Value::Time(Box::new(Time { nanos, is_span, written: Written::Seconds(double) })));
+        let written = Written::Seconds(double);
+        return Ok(Value::Time(Box::new(Time { nanos, is_span, written, unit: NANOS_PER_MILLI })));
     }
     let mantissa = digits.split(['e', 'E']).next().unwrap_or(digits).trim_start_matches(['-', '0', '.']);
     let is_long = mantissa.bytes().filter(u8::is_ascii_digit).count() > MAX_DOUBLE_DIGITS;

@@ -10,6 +10,20 @@ use chrono::{DateTime, Datelike as _, SecondsFormat};
 use super::value::NANOS_PER_DAY;
 use super::{NANOS_PER_SECOND, Time, Value, Written};
 
+impl Value<'_> {
+    /// Returns the reading of a value that its JSON has.
+    pub fn main_reading(&self) -> &Self {
+        let Self::Both(both) = self else { return self };
+        match &**both {
+            [_, time @ Self::Time(_)] => time,
+            [container @ (Self::List(_) | Self::Map(_) | Self::Aliased(..)), _] => container,
+            [_, text @ Self::Text(_)] => text,
+            [_, Self::Both(symbols)] => &symbols[0],
+            [first, _] => first,
+        }
+    }
+}
+
 /// Formats the value as JSON.
 impl Display for Value<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -27,14 +41,9 @@ impl Display for Value<'_> {
             Self::Text(text) => quote(text, f),
             Self::Bytes(bytes) => write!(f, "\"{}\"", Base64Display::new(bytes, &BASE64_STANDARD)),
             Self::Time(time) => time.fmt(f),
-            Self::Both(both) => match &**both {
-                [_, time @ Self::Time(_)] => time.fmt(f),
-                [container @ (Self::List(_) | Self::Map(_)), _] => container.fmt(f),
-                [_, text @ Self::Text(_)] => text.fmt(f),
-                [_, Self::Both(symbols)] => symbols[0].fmt(f),
-                [first, _] => first.fmt(f),
-            },
+            Self::Both(_) => self.main_reading().fmt(f),
             Self::Unset { default, .. } => default.fmt(f),
+            Self::Aliased(record, _) => record.fmt(f),
             Self::List(items) => sequence(['[', ']'], items, f, Self::fmt),
             Self::Map(entries) => sequence(['{', '}'], entries, f, |(key, value), f| match key {
                 Self::Text(_) => write!(f, "{key}:{value}"),

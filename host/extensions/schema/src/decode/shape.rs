@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::Aliases;
 use super::hints::{Definition, Meaning, Type};
 use super::protobuf::descriptors::{Content, Repetition, Special, Types};
 use crate::avro::{NodeType, Primitive};
@@ -54,6 +55,8 @@ pub struct ShapeField {
     pub shape: usize,
     /// Whether it counts as absent while it has its default, as a plain proto3 scalar does.
     pub hides_default: bool,
+    /// Whether its name here is a former one.
+    pub is_alias: bool,
 }
 
 impl Shapes {
@@ -67,8 +70,8 @@ impl Shapes {
             match &self.all[index] {
                 Shape::Record(fields) => {
                     let room = limit.saturating_sub(pending.len());
-                    pending
-                        .extend(fields.iter().take(room).map(|(name, field)| below(Some(name), field.shape)));
+                    let fields = fields.iter().filter(|(_, field)| !field.is_alias);
+                    pending.extend(fields.take(room).map(|(name, field)| below(Some(name), field.shape)));
                 }
                 Shape::List(item) | Shape::Map(item) => pending.push_back(below(None, *item)),
                 _ => leaves.push(path),
@@ -127,7 +130,7 @@ impl Shapes {
                     (_, content) => of_content(&mut all, content),
                 };
                 let hides_default = !field.has_presence && field.repetition == Repetition::Single;
-                (name.clone(), ShapeField { shape, hides_default })
+                (name.clone(), ShapeField { shape, hides_default, is_alias: false })
             });
             let record = Shape::Record(fields.collect());
             all[index] = match message.special {
@@ -149,8 +152,17 @@ fn avro_shape(node: Type<'_>, is_json: bool) -> Shape {
     match (node.kind(), node.meaning()) {
         (NodeType::Record { name, .. }, _) if is_json && name.starts_with("java.") => Shape::Unknown,
         (NodeType::Record { fields, .. }, _) => {
-            let field = |schema| ShapeField { shape: branch(node.at(schema)), hides_default: false };
-            Shape::Record(fields.iter().map(|it| (it.name.clone(), field(it.schema))).collect())
+            let aliases = node.aliases().into_iter().flat_map(Aliases::names);
+            let aliases = aliases.filter_map(|alias| Some((alias, node.field(alias)?)));
+            let fields =
+                fields.iter().map(|it| (it.name.as_str(), it)).chain(aliases).map(|(name, field)| {
+                    let shape = branch(node.at(field.schema));
+                    (
+                        name.to_owned(),
+                        ShapeField { shape, hides_default: false, is_alias: name != field.name },
+                    )
+                });
+            Shape::Record(fields.collect())
         }
         (NodeType::Array(item), _) => Shape::List(branch(node.at(*item))),
         (NodeType::Map(item), _) => Shape::Map(branch(node.at(*item))),

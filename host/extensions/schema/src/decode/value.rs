@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use chrono::{DateTime, NaiveDate, NaiveTime};
 
+use super::Aliases;
+
 /// Nanoseconds in a millisecond.
 pub const NANOS_PER_MILLI: i64 = 1_000_000;
 /// Nanoseconds in a second.
@@ -49,6 +51,8 @@ pub enum Value<'a> {
     List(Vec<Value<'a>>),
     /// An object, record, message or map. Of entries with equal keys, the last one counts.
     Map(Vec<(Value<'a>, Value<'a>)>),
+    /// The `Map` of a record whose fields can also be looked up by former names.
+    Aliased(Box<Value<'a>>, Aliases),
     /// The selected fields of such a value, in the order of the selection.
     Selected(Vec<Option<Value<'a>>>),
     /// A list or string of which only fields were selected.
@@ -64,6 +68,8 @@ pub struct Time {
     pub is_span: bool,
     /// The number that stands for it in the data.
     pub written: Written,
+    /// The nanoseconds of its unit in the topic's latest schema, or else in its own, or else of a millisecond.
+    pub unit: i64,
 }
 
 /// How a time is written.
@@ -86,7 +92,7 @@ impl Time {
     /// Reads a list as Jackson writes local times: `[2025, 6, 1]`, `[2025, 6, 1, 12, 0]` or `[12, 0]`. Seconds and
     /// nanoseconds may follow. An item is `None` if it is no such number.
     pub fn from_parts(items: impl ExactSizeIterator<Item = Option<u32>>) -> Option<Self> {
-        let (mut parts, count) = ([0; 7], items.len());
+        let (mut parts, count, unit) = ([0; 7], items.len(), NANOS_PER_MILLI);
         for (part, item) in parts.iter_mut().zip(items) {
             *part = item?;
         }
@@ -95,7 +101,7 @@ impl Time {
             (time - NaiveTime::MIN).num_nanoseconds().map(i128::from)
         };
         if (2..=4).contains(&count) && parts[0] < 24 {
-            return Some(Self { nanos: clock(&parts)?, is_span: true, written: Written::Parts });
+            return Some(Self { nanos: clock(&parts)?, is_span: true, written: Written::Parts, unit });
         }
         let date = NaiveDate::from_ymd_opt(parts[0].try_into().ok()?, parts[1], parts[2])?;
         let days = (date - DateTime::UNIX_EPOCH.date_naive()).num_days();
@@ -105,7 +111,7 @@ impl Time {
             _ => return None,
         };
         let nanos = i128::from(days) * i128::from(NANOS_PER_DAY) + clock(&parts[3..])?;
-        Some(Self { nanos, is_span: false, written })
+        Some(Self { nanos, is_span: false, written, unit })
     }
 }
 
@@ -133,13 +139,13 @@ impl<'a> Value<'a> {
 
     pub(super) fn counted_time(count: i64, unit: i64, is_span: bool) -> Self {
         let nanos = i128::from(count) * i128::from(unit);
-        Self::Time(Box::new(Time { nanos, is_span, written: Written::Count { count, unit } }))
+        Self::Time(Box::new(Time { nanos, is_span, written: Written::Count { count, unit }, unit }))
     }
 
     /// Returns the time of `count` units and some nanoseconds.
     pub(super) fn split_time(count: i64, unit: i64, nanos: i64, is_span: bool) -> Self {
         let nanos = i128::from(count) * i128::from(unit) + i128::from(nanos);
-        Self::Time(Box::new(Time { nanos, is_span, written: Written::Parts }))
+        Self::Time(Box::new(Time { nanos, is_span, written: Written::Parts, unit: NANOS_PER_MILLI }))
     }
 
     /// Returns the length of a text or of bytes.
@@ -175,6 +181,7 @@ impl<'a> Value<'a> {
             Self::Map(entries) => Value::Map(
                 entries.into_iter().map(|(key, value)| (key.into_owned(), value.into_owned())).collect(),
             ),
+            Self::Aliased(record, aliases) => Value::Aliased(Box::new(record.into_owned()), aliases),
             Self::Selected(fields) => {
                 Value::Selected(fields.into_iter().map(|field| field.map(Self::into_owned)).collect())
             }

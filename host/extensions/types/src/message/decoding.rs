@@ -25,6 +25,9 @@ pub struct Decoding {
     fields: Arc<[Field]>,
     /// Those that are decoded.
     computed: Vec<Field>,
+    /// For each of them, whether its text counts towards the budget. The whole payload and the key can each be had once
+    /// for the cost of decoding them.
+    is_charged: Vec<bool>,
     /// The parts of the payload that they need.
     selection: Option<Selection>,
     mapping: Option<ColumnMapping>,
@@ -61,8 +64,12 @@ impl Decoding {
         for path in Field::paths(fields) {
             *selection.get_or_insert_default().add(&path.names) = Selection::Whole;
         }
+        let is_charged = |(index, field): (usize, &Field)| {
+            matches!(field, Field::Path(_)) || computed[..index].contains(field)
+        };
+        let is_charged = computed.iter().enumerate().map(is_charged).collect();
         let (fields, report) = (Arc::clone(fields), Box::new(report));
-        Box::new(Self { filter, fields, computed, selection, mapping: None, report })
+        Box::new(Self { filter, fields, computed, is_charged, selection, mapping: None, report })
     }
 
     /// Appends a cell for each computed field, and returns the size of their text. `complete` is the last format that was
@@ -80,7 +87,7 @@ impl Decoding {
             None => (Value::Null, &Selection::Whole),
         };
         let mut bytes = 0;
-        for field in &self.computed {
+        for (field, is_charged) in self.computed.iter().zip(&self.is_charged) {
             let cell = match field {
                 Field::Path(path) => match path.value_in(&payload, selection)? {
                     Some(cell) => cell,
@@ -91,7 +98,14 @@ impl Decoding {
                 Field::DecodedKey => Computed::Text(format.key(&message, budget)?.to_string().into()),
                 _ => Computed::Text(payload.to_string().into()),
             };
-            bytes += if let Computed::Text(text) = &cell { text.len() } else { 0 };
+            if let Computed::Text(text) = &cell {
+                bytes += text.len();
+                if *is_charged {
+                    budget
+                        .charge_text(text.len())
+                        .map_err(|error| format!("cannot read {field}: {error}"))?;
+                }
+            }
             cells.push(cell);
         }
         Ok(bytes)

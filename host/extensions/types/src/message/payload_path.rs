@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use weir_schema::decode::{
-    Format, NANOS_PER_MILLI, PayloadRead, ReadExtent, Selection, Undecodable, Value, Written, names_of_path,
+    Format, NANOS_PER_MILLI, PayloadRead, ReadExtent, Selection, Time, Undecodable, Value, Written,
+    names_of_path,
 };
 
 use super::CellKind;
@@ -27,11 +28,11 @@ pub struct PayloadPath {
 /// The type as which a path is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PathKind {
-    /// A string, the symbol of an enum, or a time or bytes as JSON has them.
+    /// The string that JSON has for a string, an enum, a time or bytes.
     Text,
-    /// An integer of 64 bits.
+    /// An integer of 64 bits, or a time in the unit of the latest schema.
     Integer,
-    /// Any number. Its cell has the bits of a double.
+    /// A number that a double can hold. Its cell has the bits of a double.
     Float,
     /// Its cell is 0 or 1.
     Bool,
@@ -72,45 +73,78 @@ impl PathKind {
         if matches!(self, Self::Text | Self::Json) { CellKind::Text } else { CellKind::Number }
     }
 
-    /// Returns `None` if the value has another type.
+    /// Returns `None` if the value has another type, or would not be exact.
     fn convert<'a>(self, value: &Value<'a>) -> Option<Computed<'a>> {
-        let float = |number: f64| match self {
-            Self::Float => Some(Computed::Number(number.to_bits().cast_signed())),
-            Self::Integer if number.fract() == 0.0 && number.abs() < EXACT_DOUBLES => {
-                Some(Computed::Number(number as i64))
-            }
-            _ => None,
-        };
-        let integer = |number: i64| {
-            if self == Self::Integer { Some(Computed::Number(number)) } else { float(number as f64) }
-        };
         match (self, value) {
             (Self::Text, Value::Text(text)) => Some(Computed::Text(text.clone())),
             (_, Value::Null) | (Self::Json, Value::Unset { has_presence: true, .. }) => {
                 Some(Computed::Missing)
             }
             (Self::Json, _) => Some(Computed::Text(value.to_string().into())),
-            (_, Value::Int(number) | Value::UnnamedMember(number)) => integer(*number),
-            (_, Value::Double(number)) => float(*number),
-            (Self::Bool, Value::Bool(flag)) => Some(Computed::Number((*flag).into())),
-            (Self::Float, Value::UInt(number)) => float(*number as f64),
-            (Self::Float, Value::Decimal(digits) | Value::LongNumber(digits)) => float(digits.parse().ok()?),
-            (_, Value::Decimal(digits) | Value::LongNumber(digits)) => {
-                let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-                integer(whole.parse().ok().filter(|_| fraction.bytes().all(|digit| digit == b'0'))?)
-            }
-            (Self::Text, Value::Time(_) | Value::Bytes(_)) => {
-                Some(Computed::Text(value.to_string().trim_matches('"').to_owned().into()))
-            }
-            (_, Value::Time(time)) => match time.written {
-                Written::Count { count, .. } => integer(count),
-                Written::Seconds(seconds) => float(seconds),
-                Written::Parts => integer(time.nanos.div_euclid(NANOS_PER_MILLI.into()).try_into().ok()?),
-            },
-            (_, Value::Both(readings)) => readings.iter().find_map(|reading| self.convert(reading)),
             (_, Value::Unset { default, .. }) => self.convert(default),
-            _ => None,
+            (Self::Text, Value::Both(_)) => self.convert(value.main_reading()),
+            (_, Value::Both(readings)) => readings.iter().find_map(|reading| self.convert(reading)),
+            (Self::Text, Value::Time(_) | Value::Bytes(_)) => Some(Computed::Text(
+                value.to_string().strip_prefix('"')?.strip_suffix('"')?.to_owned().into(),
+            )),
+            (Self::Bool, Value::Bool(flag)) => Some(Computed::Number((*flag).into())),
+            (Self::Integer, _) => integer(value).map(Computed::Number),
+            (Self::Float, _) => float(value).map(|number| Computed::Number(number.to_bits().cast_signed())),
+            (Self::Text | Self::Bool, _) => None,
         }
+    }
+}
+
+fn integer(value: &Value<'_>) -> Option<i64> {
+    match value {
+        Value::Int(number) | Value::UnnamedMember(number) => Some(*number),
+        Value::Double(number) => {
+            (number.fract() == 0.0 && number.abs() < EXACT_DOUBLES).then_some(*number as i64)
+        }
+        Value::Decimal(digits) | Value::LongNumber(digits) => whole_digits(digits)?.parse().ok(),
+        Value::Time(time) => match time.written {
+            Written::Count { count, unit } if unit == time.unit => Some(count),
+            // Avro's writers also round a finer time down.
+            _ => time.nanos.div_euclid(time.unit.into()).try_into().ok(),
+        },
+        _ => None,
+    }
+}
+
+/// A fraction is the nearest double, as in CEL. An integer must keep its digits.
+fn float(value: &Value<'_>) -> Option<f64> {
+    let of_digits = |digits: &str| {
+        let number = digits.parse::<f64>().ok().filter(|number| number.is_finite())?;
+        // Go and JavaScript write a large double with its shortest digits, and then zeros.
+        let is_kept = |whole: &str| whole == format!("{number:.0}") || whole == number.to_string();
+        (number.abs() < EXACT_DOUBLES || whole_digits(digits).is_none_or(is_kept)).then_some(number)
+    };
+    let of_integer = |number: i64| match number as f64 {
+        small if small.abs() < EXACT_DOUBLES => Some(small),
+        _ => of_digits(&number.to_string()),
+    };
+    match value {
+        Value::Double(number) => Some(*number),
+        Value::Int(number) | Value::UnnamedMember(number) => of_integer(*number),
+        Value::UInt(number) => of_digits(&number.to_string()),
+        Value::Decimal(digits) | Value::LongNumber(digits) => of_digits(digits),
+        Value::Time(time) if is_in_its_unit(time) => of_integer(integer(value)?),
+        _ => None,
+    }
+}
+
+/// Returns the integer that a number in JSON's notation is, if it has no exponent.
+fn whole_digits(number: &str) -> Option<&str> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    (!whole.contains(['e', 'E']) && fraction.bytes().all(|digit| digit == b'0')).then_some(whole)
+}
+
+/// Returns whether the number that CEL has for a time is in the unit of its schema.
+fn is_in_its_unit(time: &Time) -> bool {
+    match time.written {
+        Written::Count { unit, .. } => unit == time.unit,
+        Written::Parts => time.unit == NANOS_PER_MILLI,
+        Written::Seconds(_) => false,
     }
 }
 
@@ -158,10 +192,27 @@ impl PayloadPath {
                 }
             }
         }
-        self.kind.convert(value).map(Some).ok_or_else(|| {
-            format!("{self} is {}, but the extension reads it as {}", describe(value), self.kind.describe())
-                .into()
-        })
+        self.kind.convert(value).map(Some).ok_or_else(|| self.mismatch(value).into())
+    }
+
+    /// Says why a value cannot be read, and nothing of its content.
+    #[cold]
+    fn mismatch(&self, value: &Value<'_>) -> String {
+        let value = value.main_reading();
+        let (found, remedy) = match (self.kind, value) {
+            (PathKind::Float, Value::Time(time)) if !is_in_its_unit(time) => (
+                "a time that is not written in the unit of the latest schema",
+                "; read it as an integer or as text",
+            ),
+            (
+                PathKind::Float,
+                Value::Int(_) | Value::UInt(_) | Value::Decimal(_) | Value::LongNumber(_) | Value::Time(_),
+            ) => ("a number with more digits than a float has", "; read it as an integer or as a value"),
+            (PathKind::Text | PathKind::Integer, Value::Time(_)) => ("a time that is out of range", ""),
+            _ => (describe(value), ""),
+        };
+        let kind = if self.kind == PathKind::Float { "a float" } else { self.kind.describe() };
+        format!("{self} is {found}, but the extension reads it as {kind}{remedy}")
     }
 }
 
@@ -195,9 +246,12 @@ fn member<'v, 'a, 's>(
             });
             Some(entry.map(|(_, value)| (value, selection)))
         }
+        Value::Aliased(record, aliases) => Some(
+            member(record, selection, name)?.or_else(|| member(record, selection, aliases.member(name)?)?),
+        ),
         Value::Null => Some(None),
         Value::Unset { default, .. } => member(default, selection, name),
-        // A second reading has the old names of renamed fields, or the nulls that the producer has left out.
+        // A second reading has the nulls that the producer has left out.
         Value::Both(both) => {
             Some(member(&both[0], selection, name)?.or_else(|| member(&both[1], selection, name).flatten()))
         }
@@ -221,6 +275,6 @@ fn describe(value: &Value<'_>) -> &'static str {
         Value::Both(both) => describe(&both[0]),
         Value::Unset { default, .. } => describe(default),
         Value::List(_) | Value::Skipped => "a list",
-        Value::Map(_) | Value::Selected(_) => "an object",
+        Value::Map(_) | Value::Aliased(..) | Value::Selected(_) => "an object",
     }
 }

@@ -200,7 +200,8 @@ impl Plan {
         output: &mut Vec<u8>,
     ) -> Decoded<()> {
         let values_left = BASE_VALUES + data.len() * VALUES_PER_BYTE;
-        let mut input = Input { rest: data, values_left, may_end_early, budget: &mut Budget::default() };
+        let budget = &mut Budget::default();
+        let mut input = Input { rest: data, values_left, may_end_early, is_latest: false, budget };
         input.redact(writer.root(), (self, 0), (edits, output), 0)?;
         match input.rest.len() {
             0 => Ok(()),

@@ -1,11 +1,18 @@
-//! Whether the schemas of a message have a path.
+//! Whether the schemas of a message have a path, and which fields its aliases lead to.
+
+use std::collections::BTreeSet;
 
 use super::Format;
 use crate::avro::NodeType;
+use crate::decode::PayloadRead;
+use crate::decode::aliases::written_name;
 use crate::decode::codec::Codec;
 use crate::decode::hints::{Definition, Type};
 use crate::decode::json::declared::is_java;
 use crate::decode::protobuf::descriptors::{Content, Repetition, Special, Types};
+
+/// Maximum number of paths that one read leads to. Only the branches of unions multiply them.
+const MAX_RENAMED_PATHS: usize = 64;
 
 impl Format {
     /// Returns whether the payload has a definition, and neither that nor the latest has a path. A map has every key, and
@@ -13,13 +20,52 @@ impl Format {
     pub fn lacks_path<'p>(&self, path: impl Iterator<Item = Option<&'p str>> + Clone) -> bool {
         lacks(&self.value, path)
     }
+
+    /// Like [`lacks_path`](Self::lacks_path), for the key of a key/value schema.
+    pub fn key_lacks_path<'p>(&self, path: impl Iterator<Item = Option<&'p str>> + Clone) -> bool {
+        self.key.as_ref().is_some_and(|(key, _)| lacks(key, path))
+    }
+
+    /// Returns what else a read depends on because it has aliases: the same part under the names that they stand for.
+    pub fn behind_aliases(&self, read: &PayloadRead) -> Vec<PayloadRead> {
+        let (writer, reader, is_json) = match &self.value {
+            Codec::Json(writer, reader) => (writer.as_ref(), reader.as_ref(), true),
+            Codec::Avro { writer, reader, .. } => (Some(writer), reader.as_ref(), false),
+            _ => return Vec::new(),
+        };
+        let [mut written, mut latest] =
+            [writer, reader.or(writer)].map(|it| branches(it.map(Definition::root)));
+        let mut paths = vec![Vec::new()];
+        for step in &read.path {
+            let name = step.as_deref();
+            let members = members(name, (&written, &latest), is_json);
+            if paths.len() * members.len() > MAX_RENAMED_PATHS {
+                return vec![PayloadRead::ALL];
+            }
+            let extended = |path: &Vec<Option<String>>| {
+                Vec::from_iter(members.iter().map(|it| [&path[..], &[it.map(str::to_owned)]].concat()))
+            };
+            paths = paths.iter().flat_map(extended).collect();
+            let fields = latest.iter().filter_map(|record| record.field(name?));
+            let names = fields.flat_map(|field| field.aliases.iter().chain([&field.name]));
+            let names = Vec::from_iter(names.map(|it| Some(it.as_str())).chain([name]));
+            written =
+                branches(written.iter().flat_map(|it| names.iter().filter_map(|name| part(*it, *name))));
+            latest = branches(latest.iter().filter_map(|it| part(*it, name)));
+        }
+        let others = paths.into_iter().filter(|path| *path != read.path);
+        others.map(|path| PayloadRead { path, extent: read.extent }).collect()
+    }
 }
 
 fn lacks<'p>(codec: &Codec, path: impl Iterator<Item = Option<&'p str>> + Clone) -> bool {
     match codec {
         Codec::Json(Some(writer), reader) | Codec::Avro { writer, reader, .. } => {
             let is_json = matches!(codec, Codec::Json(..));
-            !reader.iter().chain([writer]).any(|definition| is_in_avro(definition, is_json, path.clone()))
+            let has = |definition: &Definition, is_latest| {
+                is_in_avro(definition, (is_latest, is_json), path.clone())
+            };
+            !(has(reader.as_ref().unwrap_or(writer), true) || has(writer, false))
         }
         Codec::Protobuf(types) => !is_in_protobuf(types, path),
         Codec::Json(None, _) | Codec::Text(_) | Codec::Primitive(..) | Codec::Unusable(_) => false,
@@ -34,9 +80,40 @@ fn branches<'a>(types: impl IntoIterator<Item = Type<'a>>) -> Vec<Type<'a>> {
     all
 }
 
+/// Returns the type of a container's items, or of the field with a name or alias.
+fn part<'a>(parent: Type<'a>, name: Option<&str>) -> Option<Type<'a>> {
+    parent.items().or_else(|| Some(parent.at(parent.field(name?)?.schema)))
+}
+
+/// Returns the members that one step of a path can lead to, given the types in the message's schema and in the latest.
+fn members<'a>(
+    name: Option<&'a str>,
+    (written, latest): (&[Type<'a>], &[Type<'a>]),
+    is_json: bool,
+) -> BTreeSet<Option<&'a str>> {
+    let Some(name) = name else { return [None].into() };
+    let mut members = BTreeSet::new();
+    let records = Vec::from_iter(written.iter().filter(|it| !it.fields().is_empty()).map(|it| Some(*it)));
+    for parent in latest.iter().filter(|it| part(**it, Some(name)).is_some()) {
+        if parent.renamed_field(name, None).is_none() {
+            members.insert(Some(name));
+            continue;
+        }
+        for writer in if records.is_empty() { &[None][..] } else { &records } {
+            members.insert(Some(match parent.renamed_field(name, *writer) {
+                Some(field) if is_json => written_name(field, *writer),
+                Some(field) => field.name.as_str(),
+                None => name,
+            }));
+        }
+    }
+    if members.is_empty() { [Some(name)].into() } else { members }
+}
+
+/// Only the aliases of the latest schema count.
 fn is_in_avro<'p>(
     definition: &Definition,
-    is_json: bool,
+    (is_latest, is_json): (bool, bool),
     path: impl Iterator<Item = Option<&'p str>>,
 ) -> bool {
     let mut types = branches([definition.root()]);
@@ -49,10 +126,8 @@ fn is_in_avro<'p>(
         if types.iter().any(is_open) {
             return true;
         }
-        types = branches(types.into_iter().filter_map(|parent| {
-            let field = || parent.field(name?).filter(|field| Some(field.name.as_str()) == name);
-            parent.items().or_else(|| Some(parent.at(field()?.schema)))
-        }));
+        types.retain(|it| is_latest || name.is_none_or(|name| it.renamed_field(name, None).is_none()));
+        types = branches(types.into_iter().filter_map(|parent| part(parent, name)));
     }
     !types.is_empty()
 }

@@ -1,0 +1,95 @@
+//! The former names of a record's fields. A path may use one, but a whole value does not list them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::hints::Type;
+use super::{Selection, Value};
+use crate::avro::Field;
+
+/// For each alias of a record that is not also the name of a field, the name of the member that it stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Aliases(Arc<BTreeMap<String, String>>);
+
+impl Aliases {
+    /// Returns `None` if there are none.
+    pub(super) fn new<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Self> {
+        let names = BTreeMap::from_iter(pairs.map(|(alias, name)| (alias.to_owned(), name.to_owned())));
+        (!names.is_empty()).then(|| Self(Arc::new(names)))
+    }
+
+    /// Returns the name of the member that an alias stands for.
+    pub fn member(&self, alias: &str) -> Option<&str> {
+        self.0.get(alias).map(String::as_str)
+    }
+
+    pub(super) fn names(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// Returns the selection with the members that its aliases stand for, if it has any.
+    pub(super) fn widen(&self, selection: &Selection) -> Option<Selection> {
+        let Selection::Members(names) = selection else { return None };
+        let mut members = Vec::from_iter(names.iter().filter_map(|name| self.0.get(name)).cloned());
+        if members.is_empty() {
+            return None;
+        }
+        members.extend_from_slice(names);
+        members.sort();
+        Some(Selection::Members(members))
+    }
+}
+
+impl<'a> Value<'a> {
+    /// Returns a record with its entries.
+    pub(super) fn record(entries: Vec<(Self, Self)>, aliases: Option<&Aliases>) -> Self {
+        match aliases {
+            Some(aliases) => Self::Aliased(Box::new(Self::Map(entries)), aliases.clone()),
+            None => Self::Map(entries),
+        }
+    }
+}
+
+impl<'a> Type<'a> {
+    /// Returns the field of this record of the latest schema for which `name` is an alias, unless the writer's record has a
+    /// field of that name.
+    pub(super) fn renamed_field(self, name: &str, writer: Option<Type<'_>>) -> Option<&'a Field> {
+        self.aliases()?.member(name)?;
+        self.field(name).filter(|_| !writer.is_some_and(|writer| writer.has_field(name)))
+    }
+}
+
+/// Returns the name under which JSON of the writer's record has a field of the latest.
+pub(super) fn written_name<'a>(field: &'a Field, writer: Option<Type<'_>>) -> &'a str {
+    let mut names = std::iter::once(&field.name).chain(&field.aliases);
+    names.find(|name| writer.is_none_or(|writer| writer.has_field(name))).unwrap_or(&field.name)
+}
+
+/// The selected names that are aliases, each as the member that it stands for and its index in the selection.
+#[derive(Default)]
+pub(super) struct SelectedAliases<'a>(pub(super) Vec<(&'a str, usize)>);
+
+impl<'a> SelectedAliases<'a> {
+    /// `member` gives the name by which the decoder knows a field.
+    #[inline]
+    pub(super) fn new(
+        (writer, latest): (Option<Type<'a>>, Option<Type<'a>>),
+        wanted: &[(String, Selection)],
+        member: impl Fn(&'a Field) -> &'a str,
+    ) -> Self {
+        let Some(latest) = latest.filter(|it| it.aliases().is_some()) else { return Self::default() };
+        let fields = wanted.iter().map(|(name, _)| latest.renamed_field(name, writer));
+        let mut found =
+            Vec::from_iter(fields.zip(0..).filter_map(|(field, index)| Some((member(field?), index))));
+        found.sort_unstable();
+        Self(found)
+    }
+
+    /// Returns the places of those that stand for a member.
+    #[inline]
+    pub(super) fn of(&self, member: &str) -> Range<usize> {
+        self.0.partition_point(|(name, _)| *name < member)
+            ..self.0.partition_point(|(name, _)| *name <= member)
+    }
+}
