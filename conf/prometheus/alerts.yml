@@ -188,6 +188,16 @@ groups:
             Rejected messages are acknowledged. First copy the rewind command that `weir subscription list TOPIC`
             prints, because a correction ends the report. Check with `weir message peek TOPIC` whether a producer has
             changed a field, and correct the filter. Then rewind, before retention deletes the messages.
+      - alert: WeirFilterPathMissing
+        expr: weir_filter_path_missing == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.class }} reads {{ $labels.path }}, which the latest schema of {{ $labels.topic }} lacks"
+          description: >-
+            New messages lack the field, so they fail or get the wrong verdict. If a producer has renamed it, correct the
+            filter or give the field an alias. Then rewind to get any messages that were rejected.
       - alert: WeirRedactionRuleUnmatched
         expr: max without (subscription) (weir_redaction_rule_stopped_matching) == 1
         for: 10m

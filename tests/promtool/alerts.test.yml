@@ -569,7 +569,18 @@ tests:
         values: 0+0x20 1+0x40
       - series: 'weir_table_stopped_matching{job="weir",instance="good",topic="orders",subscription="a",table="ids"}'
         values: 0+0x60
+      - series: 'weir_filter_path_missing{job="weir",instance="bad",topic="orders",subscription="late",class="weir.Cel",path="payload.delay"}'
+        values: _x20 1+0x40
     alert_rule_test:
+      - alertname: WeirFilterPathMissing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad, topic: orders, subscription: late, class: weir.Cel, path: payload.delay}
+            exp_annotations:
+              summary: "weir.Cel reads payload.delay, which the latest schema of orders lacks"
+              description: >-
+                New messages lack the field, so they fail or get the wrong verdict. If a producer has renamed it, correct the
+                filter or give the field an alias. Then rewind to get any messages that were rejected.
       - alertname: WeirTableUnmatched
         eval_time: 45m
         exp_alerts:

@@ -111,3 +111,37 @@ fn name_that_no_message_has_is_reported_and_failures_name_their_subscription() {
         weir.command(&["filter", "bind", "--topic", "t8", "--dry-run", "--cel", "!has(payload.emial)"]);
     assert!(String::from_utf8_lossy(&preview.stderr).contains("but there is payload.email"), "{preview:?}");
 }
+
+#[test]
+fn path_that_a_new_schema_lacks_is_reported_before_any_message() {
+    let weir = Home::new().start();
+    let register = |field: serde_json::Value| {
+        let definition = json!({ "type": "record", "name": "Flight", "fields": [field] });
+        let schema = json!({ "type": "AVRO", "schema": definition.to_string() }).to_string();
+        let _ = weir.call("POST", "/admin/v2/schemas/public/default/flights/schema", schema.as_bytes()).ok();
+    };
+    let field = |name, aliases: &[&str]| json!({ "name": name, "aliases": aliases, "type": ["null", "int"], "default": null });
+    let expect = |expected: &[&str]| {
+        wait::until("the report", || {
+            let overview = weir.get("/weir/v1/overview");
+            let items =
+                overview["attention"].as_array().unwrap().iter().filter(|it| it["kind"] == "missing-path");
+            let paths = Vec::from_iter(items.map(|it| it["rule"].as_str().unwrap()));
+            if paths == expected { Ok(()) } else { Err(overview.to_string()) }
+        });
+    };
+    weir.bind("flights", "s", "weir.Cel", &json!({ "expression": "!has(payload.delay)" }), "withhold");
+    let mut connection = Connection::open(weir.pulsar);
+    assert_eq!(connection.subscribe_shared("flights", "s", 1, 1).kind, kind::SUCCESS);
+    register(field("delay", &[]));
+    register(field("minutes", &[]));
+    expect(&["payload.delay"]);
+    let printed = run(&weir, "subscription list flights").unwrap();
+    let printed = Vec::from_iter(printed.split_whitespace()).join(" ");
+    assert!(
+        printed.contains("weir.Cel reads payload.delay, which the topic's latest schema lacks"),
+        "{printed}"
+    );
+    register(field("late", &["delay", "minutes"]));
+    expect(&[]);
+}

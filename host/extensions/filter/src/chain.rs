@@ -4,6 +4,7 @@ pub(crate) mod absent;
 mod arrangement;
 pub(crate) mod copies;
 mod live;
+pub(crate) mod missing_paths;
 mod outcome;
 mod pinned;
 mod revision;
@@ -117,6 +118,7 @@ pub struct Chain {
     membership: Option<live::Membership>,
     /// One per filter, from the first evaluation on.
     trends: OnceLock<Vec<trends::SharedTrend>>,
+    comparison: Mutex<missing_paths::Comparison>,
 }
 
 /// Snapshot of the active versions of a chain's filters.
@@ -195,6 +197,7 @@ impl Chain {
             counts,
             membership: None,
             trends: OnceLock::new(),
+            comparison: Mutex::default(),
         }
     }
 

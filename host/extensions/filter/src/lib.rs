@@ -71,6 +71,7 @@ pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::{builtins, builtins_with};
 pub use chain::absent::ABSENT_AFTER;
+pub use chain::missing_paths::MissingPaths;
 pub use chain::trends::{SavedStop, StepReport, Stop};
 pub use chain::{
     Chain, ChainRevision, Evaluation, Failure, FilterVersion, Outcome, PauseReason, PauseStatus, Paused,

@@ -20,6 +20,7 @@ pub(crate) mod rest;
 mod retention;
 pub(crate) mod schema_lookups;
 pub(crate) mod schema_reuse;
+mod schema_watch;
 pub(crate) mod schemas;
 pub(crate) mod side_connection;
 pub(crate) mod side_producer;

@@ -241,6 +241,8 @@ impl Gateway {
             let _watch = AbortOnDropHandle::new(tokio::spawn(watch));
             let sizes = weir_tasks::essential("pulsar-quarantines", Arc::clone(&self).watch_quarantines());
             let _sizes = AbortOnDropHandle::new(tokio::spawn(sizes));
+            let schemas = weir_tasks::essential("pulsar-schemas", Arc::clone(&self).watch_schemas());
+            let _schemas = AbortOnDropHandle::new(tokio::spawn(schemas));
             acceptor.run(listeners, &stop, serve).await;
             acceptor.drain().await;
         })

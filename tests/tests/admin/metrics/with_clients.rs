@@ -34,7 +34,7 @@ fn check_conventions(scraped: &[Value]) {
     let is_borrowed = |name: &str| name.starts_with("pulsar_") || name.starts_with("rocketmq_");
     // These have the same limit, and `weir_steps_left_out` counts what exceeds it.
     let is_of_step = |name: &str| {
-        ["weir_filter_stopped_accepting", "weir_step_", "weir_redaction_rule_"]
+        ["weir_filter_stopped_accepting", "weir_filter_path_missing", "weir_step_", "weir_redaction_rule_"]
             .iter()
             .any(|it| name.starts_with(it))
     };

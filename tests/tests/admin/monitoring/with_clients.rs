@@ -108,9 +108,19 @@ pub(crate) fn busy_broker() -> (Weir, [Script; 2]) {
     let binding = json!({ "required": "pii", "topic": TOPIC, "filters": [lookup, rules] });
     let _ = weir.put("/weir/v1/bindings", &binding).ok();
     let consumers = filter_messages(&weir, TOPIC);
+    let renamed = "persistent://public/default/renamed";
+    weir.bind(renamed, "s", "weir.Cel", &json!({ "expression": "has(payload.n)" }), "withhold");
+    let _ = weir.put(&topic_path(renamed), &json!({})).ok();
+    create_subscription(&weir, renamed, "s");
+    let schema = json!({ "type": "AVRO", "schema": r#"{"type": "record", "name": "R", "fields": []}"# });
+    let _ = weir
+        .call("POST", "/admin/v2/schemas/public/default/renamed/schema", schema.to_string().as_bytes())
+        .ok();
+    let path = labels(renamed, Some("s")).replace('}', r#",class="weir.Cel",path="payload.n"}"#);
     wait_for(
         &weir,
         &[
+            ("weir_filter_path_missing", &path, 1.0),
             ("rocketmq_consumer_lag_messages", r#"{topic="T",consumer_group="G"}"#, 6.0),
             ("weir_rocketmq_lag_messages", "", 6.0),
             ("weir_subscription_quarantined_messages", &labels(TOPIC, Some("filtered")), 1.0),

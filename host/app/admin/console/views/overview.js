@@ -17,6 +17,7 @@ const KINDS = {
   "unusable-table": ["Unusable table", "bad"],
   "rejects-all": ["Rejects everything", "bad"],
   "rule-unmatched": ["Stopped matching", "bad"],
+  "missing-path": ["Not in the schema", "warn"],
   "absent-name": ["Name not found", "warn"],
   "refused-role": ["Refused role", "warn"],
   "refused-consumer": ["Refused consumer", "warn"],

@@ -1,5 +1,5 @@
-//! Metrics of single steps of chains: their failures, filters that have stopped accepting or finding rows, and the matches
-//! of redaction rules.
+//! Metrics of single steps of chains: their failures, filters that have stopped accepting or finding rows, paths that the
+//! schema lacks, and the matches of redaction rules.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,7 @@ use weir_filter::{BindingId, StepReport, Target};
 
 use super::series::{Labels, Series, pulsar_labels};
 use super::{Admin, gauge};
+use crate::weir::attention::missing_paths;
 
 /// The values of one series.
 #[derive(Default)]
@@ -32,7 +33,7 @@ fn labels(cluster: &str, step: &StepReport) -> Labels {
 
 pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     // A chain can have a class twice, and a path can be both allowed and changed.
-    let [mut filters, mut rules, mut tables] = <[BTreeMap<Labels, Values>; 3]>::default();
+    let [mut filters, mut rules, mut tables, mut paths] = <[BTreeMap<Labels, Values>; 4]>::default();
     for step in admin.bindings.step_reports() {
         let with = |more: Labels| [labels(&admin.options.cluster, &step), more].concat();
         let sums = filters.entry(with(vec![("class", step.class.to_string())])).or_default();
@@ -54,7 +55,15 @@ pub(super) fn register(admin: &Admin, registry: &mut Registry) {
             rules.entry(key).or_insert(values);
         }
     }
-    let [mut filters, mut rules, mut tables] = [filters, rules, tables].map(Vec::from_iter);
+    // A consumer's own filter must not be able to raise an alert.
+    for step in missing_paths(admin).into_iter().filter(|step| step.binding.is_some()) {
+        for path in &step.paths {
+            let mut labels = pulsar_labels(&admin.options.cluster, &step.topic, Some(&step.subscription));
+            labels.extend([("class", step.class.to_string()), ("path", format!("{path:.200}"))]);
+            paths.entry(labels).or_default().is_stopped = true;
+        }
+    }
+    let [mut filters, mut rules, mut tables, mut paths] = [filters, rules, tables, paths].map(Vec::from_iter);
     let limit = |all: &mut Vec<(Labels, Values)>| {
         retain_highest(all, &[|(_, values)| values.is_stopped.into(), |(_, values)| values.failures])
     };
@@ -62,7 +71,7 @@ pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     registry.register(
         "weir_steps_left_out",
         help,
-        gauge(limit(&mut filters) + limit(&mut rules) + limit(&mut tables)),
+        gauge(limit(&mut filters) + limit(&mut rules) + limit(&mut tables) + limit(&mut paths)),
     );
 
     let mut series = Series::new(registry, filters.iter().map(|(labels, values)| (labels.clone(), values)));
@@ -72,6 +81,10 @@ pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     series.counter("weir_step_evaluations", help, |values| values.messages);
     let help = "Those of the evaluations that have failed";
     series.counter("weir_step_failures", help, |values| values.failures);
+
+    let mut series = Series::new(registry, paths.iter().map(|(labels, values)| (labels.clone(), values)));
+    let help = "1 for each path that a bound filter reads and the topic's latest schema lacks";
+    series.gauge("weir_filter_path_missing", help, |values| values.is_stopped.into());
 
     let mut series = Series::new(registry, tables.iter().map(|(labels, values)| (labels.clone(), values)));
     let help = "1 while lookups in a table have stopped finding rows, 0 otherwise";

@@ -1,5 +1,6 @@
 //! What needs attention on this instance and on the others. Finding it reads no messages and loads no topic.
 
+mod paths;
 mod steps;
 
 use std::collections::{BTreeMap, HashSet};
@@ -17,6 +18,7 @@ use weir_plan::recovery::Progress;
 use weir_pulsar_gateway::Gateway;
 use weir_types::TopicName;
 
+pub(crate) use self::paths::missing_paths;
 use self::steps::{absent, absent_names, stops, unmatched_rule};
 use super::gateway_status;
 use crate::Admin;
@@ -38,6 +40,7 @@ pub(crate) enum AttentionKind {
     UnusableTable,
     RejectsAll,
     RuleUnmatched,
+    MissingPath,
     AbsentName,
     MissingClass,
     RefusedRole,
@@ -169,6 +172,7 @@ impl Scan {
         items.extend(
             admin.bindings.step_reports().iter().flat_map(|step| stops(step).into_iter().chain(absent(step))),
         );
+        items.extend(missing_paths(admin).iter().map(paths::item));
         items.extend(admin.bindings.refusals().recent().into_iter().map(refusal));
         items.extend(kept_subscriptions(admin));
         items.sort_by_key(|item| item.kind);
@@ -273,6 +277,7 @@ pub(crate) async fn find(
         item.rule.take_if(|_| !(access.sees_configs && is_own));
         match (&item.rule, item.kind, item.count) {
             (Some(names), AttentionKind::AbsentName, _) => item.reason = absent_names(Some(names), item),
+            (Some(names), AttentionKind::MissingPath, _) => item.reason = paths::describe(Some(names), item),
             (Some(rule), _, Some(messages)) => {
                 item.reason = unmatched_rule(Some(rule), item.required.as_deref(), messages);
             }

@@ -17,13 +17,13 @@ pub(super) fn unmatched_rule(rule: Option<&str>, required: Option<&str>, message
     )
 }
 
-fn place_in(required: Option<&str>) -> String {
+pub(super) fn place_in(required: Option<&str>) -> String {
     required.map(|name| format!(" in the required binding {name}")).unwrap_or_default()
 }
 
 /// Returns the items for a filter that has stopped accepting, and for rules and lookups that have stopped matching.
 pub(super) fn stops(step: &StepReport) -> Vec<Attention> {
-    let required = required_name(step);
+    let required = required_name(step.binding.as_ref());
     let place = place_in(required.as_deref());
     let item = |kind, reason, Stop { messages, since }| {
         let item = Attention::of_target(kind, reason, &step.target, &step.subscription);
@@ -79,8 +79,8 @@ fn rewind_command(step: &StepReport, since: u64) -> Option<String> {
     }
 }
 
-fn required_name(step: &StepReport) -> Option<String> {
-    if let Some(BindingId::Required(name)) = &step.binding { Some(name.to_string()) } else { None }
+pub(super) fn required_name(binding: Option<&BindingId>) -> Option<String> {
+    if let Some(BindingId::Required(name)) = binding { Some(name.to_string()) } else { None }
 }
 
 /// Returns the item for the names of a step that no message has had.
@@ -88,7 +88,7 @@ pub(super) fn absent(step: &StepReport) -> Option<Attention> {
     step.absent.first()?;
     let item = Attention {
         class: Some(step.class.to_string()),
-        required: required_name(step),
+        required: required_name(step.binding.as_ref()),
         rule: Some(format!("{:.1000}", step.absent.join(", "))),
         is_of_tenant: step.binding.as_ref().is_none_or(|id| owner_of(id).is_some()),
         ..Attention::of_target(AttentionKind::AbsentName, String::new(), &step.target, &step.subscription)

@@ -139,6 +139,64 @@ fn filter_pauses_if_the_schema_gives_a_redacted_field_the_name_that_it_reads() {
 }
 
 #[test]
+fn alias_never_reads_a_field_that_is_hidden_under_another_name() {
+    let aliases = Vec::from_iter((0..40).map(|n| format!("a{n}")).chain(["zip".to_owned()]));
+    let fields = json!([{ "name": "id", "type": "int" }, { "name": "code", "aliases": aliases, "type": ["null", "int"] }]);
+    let data = json!({ "type": "record", "name": "R", "fields": fields }).to_string();
+    let hide = |path| json!({ "fields": [{ "path": path, "action": "remove" }] });
+    let allow = |paths: &[&str]| json!({ "allow": paths });
+    for (kind, message) in [(SchemaKind::Json, r#"{"id":1,"code":2}"#), (SchemaKind::Avro, "\x02\x02\x04")] {
+        let schema = Some(Arc::new(Schema { kind, data: data.clone().into(), ..Schema::default() }));
+        let format =
+            Format::new(FormatSpec { writer: schema.clone(), latest: schema, ..FormatSpec::default() });
+        for (config, name, is_paused) in [
+            (hide("code"), "zip", true),
+            (allow(&["id", "zip"]), "zip", true),
+            (allow(&["id", "code"]), "zip", true),
+            (allow(&["id", "code"]), "code", false),
+            (allow(&["id", "code", "zip"]), "zip", false),
+        ] {
+            let required = with(pii(), "filters", json!([{ "class": "weir.Redact", "config": config }]));
+            let chain = chain(&table(&[required, bound(&format!("payload.{name} == 2"))]), "orders").unwrap();
+            let expected = if is_paused { "weir.Cel reads " } else { message };
+            let outcome = &deliver(&chain, Some(&format), &[(message, "")])[0];
+            assert!(outcome.starts_with(expected), "{name} behind {config} in {kind}: {outcome}");
+        }
+    }
+}
+
+#[test]
+fn paths_that_the_latest_schema_lacks_are_found_without_a_message() {
+    let line = json!({ "type": "record", "name": "Line", "fields": [{ "name": "sku", "type": "string" }] });
+    let gift = json!({ "type": "record", "name": "Gift", "fields": [{ "name": "note", "type": "string" }] });
+    let fields = json!([
+        { "name": "minutes", "aliases": ["late"], "type": "int" },
+        { "name": "lines", "type": { "type": "array", "items": [line, gift] } },
+        { "name": "labels", "type": { "type": "map", "values": "string" } },
+        { "name": "tags", "type": { "type": "array", "items": "string" } },
+    ]);
+    let data = json!({ "type": "record", "name": "R", "fields": fields }).to_string().into();
+    let latest = Some(Arc::new(Schema { kind: SchemaKind::Avro, data, ..Schema::default() }));
+    for (expression, expected) in [
+        ("payload.minutes > 1 && payload.late > 1 && payload.labels.any == '' && 'a' in payload.tags", ""),
+        ("payload.lines.exists(l, l.sku == l.note) && payload[key] == 1 && decoded_key.id == 1", ""),
+        ("!has(payload.delay) || payload.?home.zip.orValue(0) > 1", "payload.delay payload.home.zip"),
+        ("payload.lines.filter(l, has(l.sku)).exists(l, l.price > 1)", "payload.lines[*].price"),
+        ("'a.b' in payload || has(payload.minutes.total)", r#"payload.minutes.total payload["a.b"]"#),
+    ] {
+        let table = table(&[bound(expression)]);
+        let chains = ["orders-partition-0", "orders-partition-1", "orders-s-DLQ"].map(|it| chain(&table, it));
+        chains.iter().flatten().for_each(|chain| drop(chain.pin()));
+        let found = |latest: &Option<Arc<Schema>>| {
+            let spec = FormatSpec { latest: latest.clone(), ..FormatSpec::default() };
+            let steps = table.missing_paths(|_| Some(spec.clone()));
+            Vec::from_iter(steps.into_iter().flat_map(|step| step.paths)).join(" ")
+        };
+        assert_eq!([&None, &latest, &latest, &None].map(found), ["", expected, expected, ""], "{expression}");
+    }
+}
+
+#[test]
 fn copy_gets_the_bindings_of_its_source_under_any_name_once_a_role_was_exempt() {
     let table = table(&[pii()]);
     assert!(chain(&table, "letters").is_none());
