@@ -31,6 +31,9 @@ const EXTRA_FIELDS: [&str; 10] = [
     "deliver-at-time",
 ];
 
+/// The name with which a list ends if it has a required path, so that a host which would ignore that refuses the list.
+pub(crate) const REQUIRED_PATHS: &str = "required payload paths (weir 4.0 or later)";
+
 /// A message field that a filter can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
@@ -103,18 +106,22 @@ impl Named {
         }
     }
 
-    /// Returns this kind's JSON key in the contract, and the JSON text that follows the name.
+    const fn is_path(self) -> bool {
+        !matches!(self, Self::Property | Self::Number | Self::SubscriptionProperty | Self::ConsumerProperty)
+    }
+
+    /// Returns this kind's JSON key in the contract, and the members that follow the name.
     const fn json(self) -> (&'static str, &'static str) {
         match self {
-            Self::Property => ("property", "}"),
-            Self::Number => ("property", r#","as":"i64"}"#),
-            Self::SubscriptionProperty => ("subscription-property", "}"),
-            Self::ConsumerProperty => ("consumer-property", "}"),
-            Self::PayloadText => ("payload", r#","as":"text"}"#),
-            Self::PayloadNumber => ("payload", r#","as":"i64"}"#),
-            Self::PayloadFloat => ("payload", r#","as":"f64"}"#),
-            Self::PayloadBool => ("payload", r#","as":"bool"}"#),
-            Self::PayloadValue => ("payload", r#","as":"json"}"#),
+            Self::Property => ("property", ""),
+            Self::Number => ("property", r#","as":"i64""#),
+            Self::SubscriptionProperty => ("subscription-property", ""),
+            Self::ConsumerProperty => ("consumer-property", ""),
+            Self::PayloadText => ("payload", r#","as":"text""#),
+            Self::PayloadNumber => ("payload", r#","as":"i64""#),
+            Self::PayloadFloat => ("payload", r#","as":"f64""#),
+            Self::PayloadBool => ("payload", r#","as":"bool""#),
+            Self::PayloadValue => ("payload", r#","as":"json""#),
         }
     }
 }
@@ -185,7 +192,9 @@ pub struct Fields {
     /// break extensions that match on that enum.
     paths: [Option<Named>; Self::MAX],
     /// Properties and paths that are named by the configuration. Their slots follow those of `declared`.
-    configured: Vec<(Named, Box<str>)>,
+    configured: Vec<Configured>,
+    /// One bit for each of `declared` that is an optional path.
+    optional: u32,
     /// Whether the role is read, in the next slot. It is not a [`Field`], because a new variant would break
     /// extensions that match on that enum.
     role: bool,
@@ -193,6 +202,13 @@ pub struct Fields {
     schema: bool,
     /// One bit for each [`Extra`] field that is read.
     extra: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Configured {
+    named: Named,
+    name: String,
+    is_optional: bool,
 }
 
 impl Fields {
@@ -206,6 +222,7 @@ impl Fields {
         len: 0,
         paths: [None; Self::MAX],
         configured: Vec::new(),
+        optional: 0,
         role: false,
         schema: false,
         extra: 0,
@@ -264,7 +281,8 @@ impl Fields {
     }
 
     /// Adds a path of the payload, such as `customer.tier`, read as a string. The host decodes it from JSON, Avro or Protobuf,
-    /// as it does for CEL. A message that has another type there fails, and does not reach the filter.
+    /// as it does for CEL. A message that has another type there fails, and does not reach the filter. So does one whose
+    /// schemas lack the path, unless that is [optional](Self::optional).
     ///
     /// ```
     /// use weir_plugin_api::Fields;
@@ -298,6 +316,42 @@ impl Fields {
     #[must_use]
     pub const fn and_payload_value(self, path: &'static str) -> Self {
         self.and_path(Named::PayloadValue, path)
+    }
+
+    /// Marks a path that has been added as optional. It is then missing where a required one fails the message: if that has a
+    /// schema, and neither it, the topic's latest schema nor the payload has the path, as after a producer renames a field.
+    ///
+    /// ```
+    /// use weir_plugin_api::Fields;
+    ///
+    /// const READS: Fields = Fields::payload_number("amount").and_payload_text("coupon").optional("coupon");
+    /// ```
+    ///
+    /// # Panics
+    /// Panics if the list does not have the path. In a constant, that is a compile error.
+    #[must_use]
+    #[track_caller]
+    pub const fn optional(mut self, path: &str) -> Self {
+        let (mut slot, mut is_found) = (0, false);
+        while slot < self.len {
+            if let (Some(_), Field::Property(name)) = (self.paths[slot], self.declared[slot])
+                && is_same_text(name, path)
+            {
+                self.optional |= 1 << slot;
+                is_found = true;
+            }
+            slot += 1;
+        }
+        let mut rest = self.configured.as_mut_slice();
+        while let [first, others @ ..] = rest {
+            if first.named.is_path() && is_same_text(first.name.as_str(), path) {
+                first.is_optional = true;
+                is_found = true;
+            }
+            rest = others;
+        }
+        assert!(is_found, "only a path that has been added can be marked as optional");
+        self
     }
 
     const fn and_path(self, kind: Named, path: &'static str) -> Self {
@@ -455,7 +509,7 @@ impl Fields {
     }
 
     fn with_configured(mut self, named: Named, name: String) -> Self {
-        self.configured.push((named, name.into_boxed_str()));
+        self.configured.push(Configured { named, name, is_optional: false });
         self
     }
 
@@ -532,9 +586,8 @@ impl Fields {
                 return Some(slot);
             }
         }
-        let has_name = |(of, configured): &(Named, Box<str>)| {
-            *of == named && names_equal(configured.as_bytes(), name.as_bytes())
-        };
+        let has_name =
+            |it: &Configured| it.named == named && names_equal(it.name.as_bytes(), name.as_bytes());
         Some(self.len + self.configured.iter().position(has_name)?)
     }
 
@@ -546,38 +599,42 @@ impl Fields {
 
     /// Returns the JSON list that `configure` returns to the host.
     pub(crate) fn to_json(&self) -> String {
-        let mut json = String::from("[");
+        let (mut json, mut has_required) = (String::from("["), false);
+        let mut push_named = |json: &mut String, named: Named, name: &str, is_optional: bool| {
+            let (key, members) = named.json();
+            let is_required = named.is_path() && !is_optional;
+            push_item(json, key, name, &[members, if is_required { r#","required":true"# } else { "" }]);
+            has_required |= is_required;
+        };
         for (slot, field) in self.declared[..self.len].iter().enumerate() {
             match self.chosen(slot) {
-                Some((named, name)) => push_named(&mut json, named, name),
-                None => push_pair(&mut json, "field", field.name(), "}"),
+                Some((named, name)) => push_named(&mut json, named, name, self.optional >> slot & 1 != 0),
+                None => push_item(&mut json, "field", field.name(), &[]),
             }
         }
-        for (named, name) in &self.configured {
-            push_named(&mut json, *named, name);
+        for Configured { named, name, is_optional } in &self.configured {
+            push_named(&mut json, *named, name, *is_optional);
         }
         if self.role {
-            push_pair(&mut json, "field", "role", "}");
+            push_item(&mut json, "field", "role", &[]);
         }
         if self.schema {
             for name in SCHEMA_FIELDS {
-                push_pair(&mut json, "field", name, "}");
+                push_item(&mut json, "field", name, &[]);
             }
         }
         for (name, _) in EXTRA_FIELDS.into_iter().zip(0..).filter(|(_, bit)| self.extra >> bit & 1 != 0) {
-            push_pair(&mut json, "field", name, "}");
+            push_item(&mut json, "field", name, &[]);
+        }
+        if has_required {
+            push_item(&mut json, "field", REQUIRED_PATHS, &[]);
         }
         json.push(']');
         json
     }
 }
 
-fn push_named(json: &mut String, named: Named, name: &str) {
-    let (key, end) = named.json();
-    push_pair(json, key, name, end);
-}
-
-fn push_pair(json: &mut String, key: &str, value: &str, end: &str) {
+fn push_item(json: &mut String, key: &str, value: &str, members: &[&str]) {
     if json.len() > 1 {
         json.push(',');
     }
@@ -585,7 +642,19 @@ fn push_pair(json: &mut String, key: &str, value: &str, end: &str) {
     json.push_str(key);
     json.push_str("\":");
     crate::json::push_string(json, value);
-    json.push_str(end);
+    json.extend(members.iter().copied());
+    json.push('}');
+}
+
+/// `==` for constants.
+const fn is_same_text(one: &str, other: &str) -> bool {
+    let (mut one, mut other) = (one.as_bytes(), other.as_bytes());
+    while let ([a, rest @ ..], [b, others @ ..]) = (one, other)
+        && *a == *b
+    {
+        (one, other) = (rest, others);
+    }
+    one.is_empty() && other.is_empty()
 }
 
 /// Compares two names. The loop is written out because `==` compiles to a function call on wasm, and names
@@ -684,6 +753,29 @@ mod tests {
         assert_eq!((reads.n_declared(), reads.len()), (1, 3));
         assert_eq!(reads.to_json(), r#"[{"field":"key"},{"property":"role"},{"field":"role"}]"#);
         assert!(reads.begins_with(&declared) && !Fields::of(Field::Key).begins_with(&declared));
+    }
+
+    #[test]
+    fn path_is_required_unless_it_is_marked_optional() {
+        const PATHS: Fields =
+            Fields::payload_text("a").and_property("a").and_payload_bool("ab").optional("a");
+        let reads = PATHS.and_configured_payload_number("c").and_configured_payload_float("d").optional("d");
+        assert_eq!(
+            reads.and_role().to_json(),
+            concat!(
+                r#"[{"payload":"a","as":"text"},{"property":"a"},{"payload":"ab","as":"bool","required":true},"#,
+                r#"{"payload":"c","as":"i64","required":true},{"payload":"d","as":"f64"},{"field":"role"},"#,
+                r#"{"field":"required payload paths (weir 4.0 or later)"}]"#
+            )
+        );
+        let optional = PATHS.optional("ab");
+        assert!(optional.begins_with(&PATHS) && !optional.to_json().contains("required"));
+    }
+
+    #[test]
+    #[should_panic(expected = "only a path that has been added")]
+    fn property_cannot_be_marked_optional() {
+        drop(READS.optional("delay"));
     }
 
     #[test]

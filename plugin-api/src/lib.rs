@@ -21,7 +21,8 @@
 //!     }
 //!
 //!     fn judge(&mut self, message: &Message) -> Result<Verdict, Error> {
-//!         Ok(Verdict::accept_if(message.property_as::<i64>("delay").is_some_and(|m| m > self.minutes)))
+//!         let delay = message.property_as::<i64>("delay").ok_or_else(|| Error::new("no delay"))?;
+//!         Ok(Verdict::accept_if(delay > self.minutes))
 //!     }
 //! }
 //!

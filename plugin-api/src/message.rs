@@ -47,7 +47,7 @@ impl<'a> Message<'a> {
         self.row.text(self.named(Named::PayloadText, path))
     }
 
-    /// Returns an integer of the payload, or `None` if it is absent or null.
+    /// Returns an integer of the payload, or `None` if it is absent or null. A time is in the unit of the topic's latest schema.
     #[inline(always)]
     #[track_caller]
     pub fn payload_number(&self, path: &str) -> Option<i64> {

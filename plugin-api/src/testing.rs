@@ -16,7 +16,8 @@
 //!     }
 //!
 //!     fn judge(&mut self, message: &Message) -> Result<Verdict, Error> {
-//!         Ok(Verdict::accept_if(message.number("priority") > Some(5)))
+//!         let priority = message.number("priority").ok_or_else(|| Error::new("no priority"))?;
+//!         Ok(Verdict::accept_if(priority > 5))
 //!     }
 //! }
 //!

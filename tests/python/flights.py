@@ -64,9 +64,8 @@ def publish(arguments):
         return callback
 
     for row, flight in flights(arguments.first, arguments.count):
-        properties = {"n": str(row), "carrier": flight["carrier"]}
-        if delay(flight) is not None:
-            properties["delay"] = str(delay(flight))
+        # A flight that never left was not late.
+        properties = {"n": str(row), "carrier": flight["carrier"], "delay": str(delay(flight) or 0)}
         payload = ",".join(flight.values()).encode()
         producer.send_async(payload, answered(row), properties=properties)
         # Every so often what was sent is waited for, so that a test can step in between.

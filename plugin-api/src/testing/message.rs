@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use abi_stable::std_types::{RResult, RSlice, RString};
 use serde_json::Value;
 
+use crate::field::REQUIRED_PATHS;
 use crate::filter::{Ready, checked_reads};
 use crate::native::{Batch, Payloads, Slot};
 use crate::transform::Transforming;
@@ -62,7 +63,12 @@ impl TestMessage {
         reads: &Fields,
         read: impl FnOnce(&Message<'_>) -> Result<R, Error>,
     ) -> Result<R, Error> {
-        let mut requests: Vec<BTreeMap<String, String>> = serde_json::from_str(&reads.to_json())?;
+        let mut requests: Vec<BTreeMap<String, Value>> = serde_json::from_str(&reads.to_json())?;
+        requests.retain(|request| request.get("field").is_none_or(|name| name != REQUIRED_PATHS));
+        // Without a topic, no schema can show that a required path is gone.
+        let text = |(key, value): (String, Value)| Some((key, value.as_str()?.to_owned()));
+        let mut requests: Vec<BTreeMap<String, String>> =
+            requests.into_iter().map(|request| request.into_iter().filter_map(text).collect()).collect();
         let mut complete = self.with_maps();
         for request in &mut requests {
             if let (Some(path), Some(kind)) = (request.get("payload"), request.get("as")) {

@@ -20,8 +20,11 @@ impl MessageFilter for LateFlights {
     }
 
     fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error> {
-        let late = message.property_as::<i64>("delay").is_some_and(|delay| delay > self.minutes);
-        Ok(Verdict::accept_if(late))
+        // A reject is permanent. After an error, weir keeps the message.
+        let Some(delay) = message.property_as::<i64>("delay") else {
+            return Err(Error::new("the property delay is missing or is not an integer"));
+        };
+        Ok(Verdict::accept_if(delay > self.minutes))
     }
 }
 

@@ -108,7 +108,7 @@ fn subscriptions_filter_shared_batches_independently() {
         weir.wait_until_active(CLASS, &filter);
         let consumers = [5, 60, 100].map(|minutes| {
             let subscription = format!("over-{minutes}");
-            weir.bind(TOPIC, &subscription, CLASS, &json!({ "minutes": minutes }), "withhold");
+            weir.bind(TOPIC, &subscription, CLASS, &json!({ "minutes": minutes }), "discard");
             let late: Vec<_> =
                 (0..1000).filter(|n| delay(*n) > Some(minutes)).map(|n| n.to_string()).collect();
             (consume(&weir, TOPIC, &subscription, &["--count", &late.len().to_string()]), late)
@@ -133,7 +133,7 @@ fn subscriptions_filter_unbatched_messages_independently() {
     let delay = |n: u64| (!n.is_multiple_of(11)).then_some(n * 37 % 101);
     let subscriptions = [30, 60, 99].map(|minutes| {
         let (subscription, late) = (format!("s{minutes}"), (0..3000).filter(|n| delay(*n) > Some(minutes)));
-        weir.bind(TOPIC, &subscription, CLASS, &json!({ "minutes": minutes }), "withhold");
+        weir.bind(TOPIC, &subscription, CLASS, &json!({ "minutes": minutes }), "discard");
         assert_eq!(consume(&weir, TOPIC, &subscription, &["--count", "0"]).rest(), Vec::<Value>::new());
         (subscription, late.map(|n| n.to_string()).collect::<Vec<_>>())
     });

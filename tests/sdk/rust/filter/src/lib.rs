@@ -145,7 +145,9 @@ impl MessageFilter for Filter {
         } else if self.label == "paths" {
             let reads =
                 Self::READS.and_payload_text("a.text").and_payload_float("float").and_payload_bool("flag");
-            reads.and_configured_payload_number(r#"a["the number"]"#).and_configured_payload_value("value")
+            let number = r#"a["the number"]"#;
+            let reads = reads.and_configured_payload_number(number).and_configured_payload_value("value");
+            ["a.text", "flag", number, "value"].into_iter().fold(reads, Fields::optional)
         } else {
             Self::READS
         }

@@ -502,7 +502,8 @@ fn send_through_filter(t: &mut TestClient, consumer: &str, producer: &str) -> Ou
     });
     let _ = t.call("PUT", "/weir/v1/bindings", &binding).ok();
     t.subscribe(consumer)?;
-    let delays = ["a\t.delay=0", "b\t.delay=90", "c", "d\t.delay=61", "e\t.delay=60", "f\t.delay=100"];
+    let delays =
+        ["a\t.delay=0", "b\t.delay=90", "c\t.delay=-5", "d\t.delay=61", "e\t.delay=60", "f\t.delay=100"];
     t.send(producer, &delays)
 }
 
@@ -542,7 +543,8 @@ fn reads_filtered(t: &mut TestClient) -> Outcome {
     }
     let binding = json!({ "topic": t.topic, "filters": [{ "class": LATE, "config": { "minutes": 60 } }] });
     let _ = t.call("PUT", "/weir/v1/bindings", &binding).ok();
-    t.send("\tbatch=3", &["a\t.delay=90", "b\t.delay=0", "c\t.delay=0", "d", "e", "f"])?;
+    let delays = ["a\t.delay=90", "b\t.delay=0", "c\t.delay=0", "d\t.delay=0", "e\t.delay=0", "f\t.delay=0"];
+    t.send("\tbatch=3", &delays)?;
     let topic = t.topic.clone();
     t.request(&format!("read\tas=reader\ttopic={topic}"))?;
     check_equal("message availability", &t.request("more\tas=reader")?["more"].as_str(), &"true")?;

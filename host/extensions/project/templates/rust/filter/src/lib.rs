@@ -19,8 +19,11 @@ impl MessageFilter for Filter {
     }
 
     fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error> {
-        let priority = message.payload_number("priority");
-        Ok(Verdict::accept_if(priority.is_some_and(|p| p > self.above)))
+        // A reject is permanent. After an error, weir keeps the message.
+        let Some(priority) = message.payload_number("priority") else {
+            return Err(Error::new("the message has no priority"));
+        };
+        Ok(Verdict::accept_if(priority > self.above))
     }
 }
 
