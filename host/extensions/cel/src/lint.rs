@@ -65,7 +65,7 @@ pub fn check_paths<'p>(paths: impl Iterator<Item = &'p PayloadPath>, format: &Fo
     linter.check_obstacle(format);
     let [shapes, _key] = format.shapes();
     let root = shapes.as_ref().map(|shapes| Typed { shapes, index: shapes.root, name: "payload".to_owned() });
-    for PayloadPath { names, kind } in paths {
+    for PayloadPath { names, kind, .. } in paths {
         let found = root.clone().and_then(|root| {
             names.iter().try_fold(root, |parent, name| Some(linter.field(&parent, name)?.0))
         });
@@ -245,12 +245,13 @@ impl<'a> Linter<'a> {
             Shape::Unknown => return None,
             Shape::Map(index) => return Some((Typed { index: *index, name, ..*parent }, false)),
             Shape::Record(fields) => match fields.get(field) {
-                Some(&ShapeField { shape, hides_default }) => {
+                Some(&ShapeField { shape, hides_default, .. }) => {
                     return Some((Typed { index: shape, name, ..*parent }, hides_default));
                 }
                 None => {
                     self.found.has_unknown_field = true;
-                    let advice = advice(field, fields.keys(), "fields");
+                    let names = fields.iter().filter(|(_, field)| !field.is_alias).map(|(name, _)| name);
+                    let advice = advice(field, names, "fields");
                     format!("{name} is not in the topic's latest schema{advice}")
                 }
             },

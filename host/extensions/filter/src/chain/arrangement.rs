@@ -11,7 +11,7 @@ use weir_types::Messages;
 
 use super::{CallableFilter, Chain, PauseReason, Paused, Pinned};
 use crate::binding::OnFailure;
-use crate::footprint::{Arrangement, Conflict, Footprint, Link, arrange};
+use crate::footprint::{Arrangement, Conflict, Footprint, Link, arrange, through_aliases};
 
 type Steps = [Result<CallableFilter, Unavailable>];
 
@@ -101,6 +101,7 @@ impl Pinned {
             if format.has_distinct_paths() && !run.iter().any(|it| it.may_be_mislabelled) {
                 continue;
             }
+            let links = &through_aliases(links, format);
             if let Some(Conflict { step, reason }) =
                 arrange(&Vec::from_iter(links), format.other_names()).conflicts.pop()
             {

@@ -2,6 +2,7 @@
 
 mod fit;
 mod names;
+mod paths;
 mod redactor;
 
 use std::borrow::Cow;
