@@ -26,6 +26,12 @@ impl PayloadRead {
 fn has_record(value: &Value<'_>, selection: &Selection, path: &[Option<String>]) -> bool {
     match (value, path) {
         (Value::Both(readings), _) => readings.iter().any(|reading| has_record(reading, selection, path)),
+        (Value::Aliased(record, aliases), [Some(name), rest @ ..])
+            if let Some(member) = aliases.member(name) =>
+        {
+            has_record(record, selection, &[&[Some(member.to_owned())], rest].concat())
+        }
+        (Value::Aliased(record, _), _) => has_record(record, selection, path),
         (Value::Selected(values), [Some(name), rest @ ..]) => {
             let member =
                 selection.field(name.as_bytes()).and_then(|(at, part)| Some((values[at].as_ref()?, part)));
