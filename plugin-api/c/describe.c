@@ -139,18 +139,21 @@ void weir_write_description(FILE *out) {
 
 void weir_write_fields(FILE *out) {
     fputc('[', out);
+    bool has_required = false;
     for (size_t slot = 0; slot < weir_field_count; slot++) {
         weir_field field = weir_fields[slot];
         const char *kind = KINDS[field.kind].name;
         fputs(slot > 0 ? "," : "", out);
         if (field.kind <= WEIR_PAYLOAD_VALUE) {
             write_string(out, "{\"payload\":", field.name);
-            fprintf(out, ",\"as\":\"%s\"}", kind);
+            fprintf(out, ",\"as\":\"%s\"%s}", kind, weir_is_required[slot] ? ",\"required\":true" : "");
+            has_required = has_required || weir_is_required[slot];
             continue;
         }
         write_string(out, "{", field.name ? kind : "field");
         write_string(out, ":", field.name ? field.name : kind);
         fputs(field.kind == WEIR_NUMBER ? ",\"as\":\"i64\"}" : "}", out);
     }
-    fputc(']', out);
+    // A host that would ignore the key "required" refuses this name.
+    fputs(has_required ? ",{\"field\":\"required payload paths (weir 4.0 or later)\"}]" : "]", out);
 }

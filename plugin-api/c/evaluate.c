@@ -13,6 +13,7 @@ struct weir_message {
 };
 
 weir_field weir_fields[WEIR_MAX_FIELDS];
+bool weir_is_required[WEIR_MAX_FIELDS];
 size_t weir_field_count;
 
 static enum { UNCONFIGURED, CONFIGURING, CONFIGURED } state;
@@ -85,16 +86,21 @@ void weir_read(weir_field_kind kind, const char *name) {
     if (state != CONFIGURING) {
         abort_with("weir_read can only be called from configure");
     }
+    bool is_optional = kind & WEIR_OPTIONAL;
+    kind &= ~WEIR_OPTIONAL;
+    bool is_path = kind <= WEIR_PAYLOAD_VALUE;
     size_t slot = 0;
-    if (find_slot(kind, name, &slot)) {
-        return;
-    }
-    if ((kind <= WEIR_CONSUMER_PROPERTY) != (name != NULL)) {
+    if (is_optional && !is_path) {
+        declaration_error = "the filter declares WEIR_OPTIONAL for a field that is not a path";
+    } else if (find_slot(kind, name, &slot)) {
+        weir_is_required[slot] = weir_is_required[slot] || (is_path && !is_optional);
+    } else if ((kind <= WEIR_CONSUMER_PROPERTY) != (name != NULL)) {
         declaration_error = name ? "the filter declares a name for a field that is not a property or a path"
                                  : "the filter declares a property or a path without a name";
     } else if (weir_field_count == WEIR_MAX_FIELDS) {
         declaration_error = "the filter declares more than 256 fields";
     } else {
+        weir_is_required[weir_field_count] = is_path && !is_optional;
         weir_fields[weir_field_count++] = (weir_field){kind, name};
     }
 }

@@ -12,12 +12,14 @@
 
 struct weir_row {
     const weir_sample *samples;
+    /// By slot.
+    weir_path_cell paths[WEIR_MAX_FIELDS];
 };
 
 static weir_field_kind stored_as(weir_field_kind kind) { return kind == WEIR_NUMBER ? WEIR_PROPERTY : kind; }
 
-weir_bytes weir_row_bytes(const weir_row *row, size_t slot) {
-    weir_field field = {stored_as(weir_fields[slot].kind), weir_fields[slot].name};
+static weir_bytes sample_of(const weir_row *row, weir_field_kind kind, const char *name) {
+    weir_field field = {stored_as(kind), name};
     for (const weir_sample *sample = row->samples; sample->kind; sample++) {
         if (sample->value && weir_field_is(field, stored_as(sample->kind), sample->name)) {
             size_t length = sample->length > 0 ? sample->length : strlen(sample->value);
@@ -27,7 +29,16 @@ weir_bytes weir_row_bytes(const weir_row *row, size_t slot) {
     return (weir_bytes){0};
 }
 
+weir_bytes weir_row_bytes(const weir_row *row, size_t slot) {
+    const weir_path_cell *found = &row->paths[slot];
+    return found->text ? (weir_bytes){(const uint8_t *)found->text, found->length}
+                       : sample_of(row, weir_fields[slot].kind, weir_fields[slot].name);
+}
+
 weir_integer weir_row_integer(const weir_row *row, size_t slot) {
+    if (weir_fields[slot].kind <= WEIR_PAYLOAD_VALUE) {
+        return row->paths[slot].number;
+    }
     weir_bytes bytes = weir_row_bytes(row, slot);
     if (bytes.length == 0 || isspace(bytes.data[0])) {
         return (weir_integer){0};
@@ -35,16 +46,7 @@ weir_integer weir_row_integer(const weir_row *row, size_t slot) {
     char *text = memcpy(weir_allocated(calloc(bytes.length + 1, 1)), bytes.data, bytes.length);
     char *end = NULL;
     errno = 0;
-    int64_t value = 0;
-    if (weir_fields[slot].kind == WEIR_PAYLOAD_FLOAT) {
-        double number = strtod(text, &end);
-        memcpy(&value, &number, sizeof value);
-    } else if (weir_fields[slot].kind == WEIR_PAYLOAD_BOOL) {
-        value = strcmp(text, "true") == 0;
-        end = value || strcmp(text, "false") == 0 ? text + bytes.length : text;
-    } else {
-        value = strtoll(text, &end, 10);
-    }
+    int64_t value = strtoll(text, &end, 10);
     bool valid = errno == 0 && end == text + bytes.length;
     free(text);
     return (weir_integer){valid, valid ? value : 0};
@@ -88,17 +90,33 @@ void weir_write_log(uint32_t level, char *text) {
 
 const char *weir_test_configure(const char *json) { return weir_configure(json); }
 
+/// Returns NULL, or the reason why weir would fail the message.
+static const char *read_path(const weir_row *row, weir_field path, weir_path_cell *cell) {
+    weir_bytes own = sample_of(row, path.kind, path.name);
+    if (own.data) {
+        bool is_text = path.kind == WEIR_PAYLOAD_TEXT || path.kind == WEIR_PAYLOAD_VALUE;
+        return is_text ? NULL : weir_convert_path(path.kind, own, cell);
+    }
+    weir_bytes document = sample_of(row, WEIR_DECODED_PAYLOAD, NULL);
+    document = document.data ? document : sample_of(row, WEIR_PAYLOAD, NULL);
+    return weir_find_path(path, document.data ? document : (weir_bytes){(const uint8_t *)"null", 4}, cell);
+}
+
 weir_verdict weir_test_samples(const weir_sample *samples) {
-    weir_row row = {samples};
-    for (size_t slot = 0; slot < weir_field_count; slot++) {
+    weir_row row = {.samples = samples};
+    const char *error = NULL;
+    for (size_t slot = 0; slot < weir_field_count && !error; slot++) {
         weir_field field = weir_fields[slot];
-        bool is_typed = field.kind >= WEIR_PAYLOAD_NUMBER && field.kind <= WEIR_PAYLOAD_BOOL;
-        if (is_typed && weir_row_bytes(&row, slot).data && !weir_row_integer(&row, slot).present) {
-            weir_log(WEIR_WARN, "%s is not a %s", field.name, weir_kind_identifier(field.kind));
-            return (weir_verdict){WEIR_FAILED, 0};
+        error = field.kind <= WEIR_PAYLOAD_VALUE ? read_path(&row, field, &row.paths[slot]) : NULL;
+        if (error) {
+            weir_log(WEIR_WARN, "cannot read %s as %s: %s", field.name, weir_kind_identifier(field.kind), error);
         }
     }
-    return weir_evaluate(&row);
+    weir_verdict verdict = error ? (weir_verdict){WEIR_FAILED, 0} : weir_evaluate(&row);
+    for (size_t slot = 0; slot < weir_field_count; slot++) {
+        free(row.paths[slot].text);
+    }
+    return verdict;
 }
 
 #endif

@@ -50,8 +50,11 @@ bool weir_equals(weir_text text, const char *string);
 
 // --- Messages ---
 
+/// One of the constants below.
+typedef unsigned weir_field_kind;
+
 /// What a filter can read. Each has an accessor of the same name in lower case.
-typedef enum {
+enum : weir_field_kind {
     /// Ends a list. The macros add it.
     WEIR_END,
 
@@ -94,7 +97,11 @@ typedef enum {
     WEIR_ROCKETMQ_OFFSET,
     WEIR_REPLICATED_FROM,
     WEIR_DELIVER_AT_TIME,
-} weir_field_kind;
+
+    /// Marks a path that a message's schema may lack, as in `{WEIR_PAYLOAD_TEXT | WEIR_OPTIONAL, "coupon"}`. Without
+    /// the mark, such a message fails.
+    WEIR_OPTIONAL = 0x100,
+};
 
 /// A field, such as `{WEIR_PROPERTY, "region"}` or `{WEIR_PAYLOAD, NULL}`.
 typedef struct {

@@ -31,6 +31,8 @@ void weir_write_log(uint32_t level, char *text);
 // evaluate.c
 
 extern weir_field weir_fields[WEIR_MAX_FIELDS];
+/// Whether a slot has a path that is declared at least once without `WEIR_OPTIONAL`.
+extern bool weir_is_required[WEIR_MAX_FIELDS];
 extern size_t weir_field_count;
 
 /// Sets the options and declares the fields. Returns NULL or an error.
@@ -53,6 +55,20 @@ const char *weir_kind_identifier(weir_field_kind kind);
 void weir_write_description(FILE *out);
 /// Writes the result of the contract's `configure`.
 void weir_write_fields(FILE *out);
+
+// sample_path.c
+
+/// The value of a path in a unit test. The owner frees `text`.
+typedef struct {
+    char *text;
+    size_t length;
+    weir_integer number;
+} weir_path_cell;
+
+/// Finds a path in a JSON document. Returns NULL, or the reason why weir would fail the message.
+const char *weir_find_path(weir_field path, weir_bytes document, weir_path_cell *cell);
+/// Likewise, for a document that is the value itself.
+const char *weir_convert_path(weir_field_kind kind, weir_bytes document, weir_path_cell *cell);
 
 // utf8.c
 

@@ -6,7 +6,8 @@
 #include "weir.h"
 
 /// One field of a test message. Numbers are decimal. `WEIR_PROPERTY` and `WEIR_NUMBER` name the same value.
-/// A path is a field of its own, as in `{WEIR_PAYLOAD_BOOL, "customer.active", "true"}`.
+/// Paths are found in the JSON of `WEIR_DECODED_PAYLOAD`, or else of `WEIR_PAYLOAD`. A path can also be a field of its
+/// own, as in `{WEIR_PAYLOAD_BOOL, "customer.active", "true"}`.
 typedef struct {
     weir_field_kind kind;
     const char *name;

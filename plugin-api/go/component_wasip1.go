@@ -5,6 +5,7 @@ package weir
 import (
 	"encoding/json"
 	"runtime"
+	"slices"
 	"structs"
 	"unsafe"
 )
@@ -99,9 +100,13 @@ func configure(_, length uint32) *result {
 		return respond(nil, err)
 	}
 	followTZ()
-	declarations := make([]map[string]string, len(instance.fields))
+	declarations := make([]map[string]any, len(instance.fields))
 	for slot, field := range instance.fields {
-		declarations[slot] = field.declaration()
+		declarations[slot] = field.declaration(slices.Contains(instance.required, field))
+	}
+	if len(instance.required) > 0 {
+		// A host that would ignore the key "required" refuses this name.
+		declarations = append(declarations, map[string]any{fixedKey: "required payload paths (weir 4.0 or later)"})
 	}
 	return respond(json.Marshal(declarations))
 }

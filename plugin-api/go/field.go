@@ -1,6 +1,9 @@
 package weir
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 // Field names something that a filter reads. Each field has a method of the same name on [Message].
 type Field struct {
@@ -14,6 +17,8 @@ type fieldKind struct {
 	identifier, key string
 	// as is its type in the contract, if it needs one.
 	as string
+	// marks is set in the result of [Field.Optional], and is the kind without the mark.
+	marks *fieldKind
 }
 
 const (
@@ -22,16 +27,16 @@ const (
 )
 
 var (
-	property             = &fieldKind{"Property", "property", ""}
-	number               = &fieldKind{"Number", "property", "i64"}
-	subscriptionProperty = &fieldKind{"SubscriptionProperty", "subscription-property", ""}
-	consumerProperty     = &fieldKind{"ConsumerProperty", "consumer-property", ""}
+	property             = &fieldKind{identifier: "Property", key: "property"}
+	number               = &fieldKind{identifier: "Number", key: "property", as: "i64"}
+	subscriptionProperty = &fieldKind{identifier: "SubscriptionProperty", key: "subscription-property"}
+	consumerProperty     = &fieldKind{identifier: "ConsumerProperty", key: "consumer-property"}
 
-	payloadText   = &fieldKind{"PayloadText", pathKey, "text"}
-	payloadNumber = &fieldKind{"PayloadNumber", pathKey, "i64"}
-	payloadFloat  = &fieldKind{"PayloadFloat", pathKey, "f64"}
-	payloadBool   = &fieldKind{"PayloadBool", pathKey, "bool"}
-	payloadValue  = &fieldKind{"PayloadValue", pathKey, "json"}
+	payloadText   = &fieldKind{identifier: "PayloadText", key: pathKey, as: "text"}
+	payloadNumber = &fieldKind{identifier: "PayloadNumber", key: pathKey, as: "i64"}
+	payloadFloat  = &fieldKind{identifier: "PayloadFloat", key: pathKey, as: "f64"}
+	payloadBool   = &fieldKind{identifier: "PayloadBool", key: pathKey, as: "bool"}
+	payloadValue  = &fieldKind{identifier: "PayloadValue", key: pathKey, as: "json"}
 )
 
 // The fields with a fixed name.
@@ -66,7 +71,9 @@ var (
 	DeliverAtTime  = fixed("DeliverAtTime", "deliver-at-time")
 )
 
-func fixed(identifier, name string) Field { return Field{&fieldKind{identifier, fixedKey, ""}, name} }
+func fixed(identifier, name string) Field {
+	return Field{&fieldKind{identifier: identifier, key: fixedKey}, name}
+}
 
 // PayloadText is a string in the payload, by a path such as "customer.tier". weir decodes it from JSON, Avro or
 // Protobuf. A message that has another type there fails, and does not reach the filter.
@@ -83,6 +90,16 @@ func PayloadBool(path string) Field { return Field{payloadBool, path} }
 
 // PayloadValue is like [PayloadText], for any value, such as a list.
 func PayloadValue(path string) Field { return Field{payloadValue, path} }
+
+// Optional marks a path that a message's schema may lack. Without the mark, such a message fails.
+func (f Field) Optional() Field {
+	kind := *f.kind
+	kind.marks = f.unmarked().kind
+	return Field{&kind, f.name}
+}
+
+// unmarked returns the field that the methods of [Message] look for.
+func (f Field) unmarked() Field { return Field{cmp.Or(f.kind.marks, f.kind), f.name} }
 
 // Property is a message property, as text.
 func Property(name string) Field { return Field{property, name} }
@@ -105,10 +122,13 @@ func (f Field) String() string {
 }
 
 // declaration returns the field as the contract spells it.
-func (f Field) declaration() map[string]string {
-	declaration := map[string]string{f.kind.key: f.name}
+func (f Field) declaration(isRequired bool) map[string]any {
+	declaration := map[string]any{f.kind.key: f.name}
 	if f.kind.as != "" {
 		declaration["as"] = f.kind.as
+	}
+	if isRequired {
+		declaration["required"] = true
 	}
 	return declaration
 }

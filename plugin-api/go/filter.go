@@ -33,7 +33,9 @@ type Filter[C any] struct {
 // Instance is a configured filter.
 type Instance struct {
 	fields []Field
-	judge  func(*Message) (Verdict, error)
+	// required has the paths that are declared at least once without [Field.Optional].
+	required []Field
+	judge    func(*Message) (Verdict, error)
 	// entry is the address of the author's Judge, the source location of errors that have no other.
 	entry uintptr
 }
@@ -61,7 +63,14 @@ func (f Filter[C]) New(configJSON string) (_ *Instance, err error) {
 		judge: func(message *Message) (Verdict, error) { return f.Judge(&config, message) },
 		entry: reflect.ValueOf(f.Judge).Pointer(),
 	}
-	for _, field := range slices.Concat(f.Reads, added) {
+	for _, declared := range slices.Concat(f.Reads, added) {
+		field := declared.unmarked()
+		switch isPath, isOptional := field.kind.key == pathKey, field != declared; {
+		case isOptional && !isPath:
+			return nil, fmt.Errorf("%v is not a payload path, so it cannot be optional", field)
+		case isPath && !isOptional:
+			instance.required = append(instance.required, field)
+		}
 		if !slices.Contains(instance.fields, field) {
 			instance.fields = append(instance.fields, field)
 		}

@@ -114,19 +114,20 @@ func (m *Message) Payload() ([]byte, error) {
 	return m.row.fetchPayload()
 }
 
-// JSON decodes the payload into target, as [json.Unmarshal] does.
+// JSON decodes the payload into target, as [json.Unmarshal] does, except that an interface gets a [json.Number] for an
+// integer beyond 2^53.
 func (m *Message) JSON(target any) error {
 	payload, err := m.Payload()
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(payload, target); err != nil {
+	if err := unmarshalExact(payload, target); err != nil {
 		return Errorf("cannot decode the payload as JSON: %w", err)
 	}
 	return nil
 }
 
-// DecodedPayload reads the payload into target, from the JSON that weir decodes it to with its schema. A time is
+// DecodedPayload is like [Message.JSON], for the JSON that weir decodes the payload to with its schema. A time is
 // RFC 3339 text, bytes are base64, an enum is its symbol, and a tombstone is null.
 func (m *Message) DecodedPayload(target any) error { return m.decoded(DecodedPayload, target) }
 
@@ -135,7 +136,7 @@ func (m *Message) DecodedKey(target any) error { return m.decoded(DecodedKey, ta
 
 func (m *Message) decoded(field Field, target any) error {
 	text, _ := m.bytes(field)
-	if err := json.Unmarshal(text, target); err != nil {
+	if err := unmarshalExact(text, target); err != nil {
 		return Errorf("%s does not fit the filter's type: %w", field.name, err)
 	}
 	return nil

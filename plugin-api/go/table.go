@@ -1,7 +1,6 @@
 package weir
 
 import (
-	"encoding/json"
 	"reflect"
 	"strconv"
 	"strings"
@@ -33,7 +32,7 @@ func (t Table) Get(key any, column string) (string, bool, error) {
 	return tableCell(t.name, text, validText(column))
 }
 
-// Row decodes a row as [json.Unmarshal] does, and returns whether it exists. The cells of a CSV file are strings.
+// Row decodes a row as [Message.JSON] does, and returns whether it exists. The cells of a CSV file are strings.
 func (t Table) Row(key, into any) (bool, error) {
 	text, err := keyText(key)
 	if err != nil {
@@ -41,7 +40,7 @@ func (t Table) Row(key, into any) (bool, error) {
 	}
 	row, found, err := tableRow(t.name, text)
 	// The parser's error could quote the row in the log.
-	if found && json.Unmarshal([]byte(row), into) != nil {
+	if found && unmarshalExact([]byte(row), into) != nil {
 		return false, Errorf("a row of the table %s does not fit %T", t.name, into)
 	}
 	return found, err

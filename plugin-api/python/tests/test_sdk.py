@@ -74,6 +74,7 @@ class SdkTest(unittest.TestCase):
         cases: list[tuple[dict[str, Any], Any, str]] = [
             ({"properties": "region"}, lambda message: True, "must be a list of names"),
             ({"fields": ["colour"]}, lambda message: True, "unknown field 'colour'"),
+            ({"properties": [weir.optional("a")]}, lambda message: True, "only a payload path can be"),
             ({}, lambda message, config: True, "where C is a dataclass"),
             ({}, takes_bytes, "config.data has the unsupported type"),
         ]

@@ -1,6 +1,6 @@
 """The Python SDK for weir's message filters, transforms and topic listers. README.md is its manual."""
 
-from ._filter import ACCEPT, REJECT, Filter, Verdict, filter, reschedule
+from ._filter import ACCEPT, REJECT, Filter, Verdict, filter, optional, reschedule
 from ._lister import Lister, Mode, Request, Topics, TopicSet, lister
 from ._message import DecodedField, Field, Message, Schema, UndeclaredFieldError
 from ._table import Table
@@ -26,6 +26,7 @@ __all__ = [
     "Verdict",
     "filter",
     "lister",
+    "optional",
     "reschedule",
     "transform",
 ]

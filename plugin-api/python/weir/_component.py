@@ -4,6 +4,7 @@ import importlib
 import json
 import os
 import sys
+from collections.abc import Mapping
 from typing import Any
 
 from componentize_py_types import Err
@@ -17,6 +18,9 @@ from ._traceback import Formatter
 _CODES = {"accept": 0, "reject": 1, "reschedule": 2}
 _FAILED = 3
 _FAILED_TRANSFORM = 1
+
+# Ends a list of fields that has a required path, so that a host which would ignore that refuses the list.
+_REQUIRED_PATHS = {"field": "required payload paths (weir 4.0 or later)"}
 
 # Where componentize-py mounts the directories of the Python path that `weir build` gives it.
 _PROJECT_DIR = "/0"
@@ -69,9 +73,9 @@ def _report(error: BaseException) -> str:
     return _sandbox.well_formed(_formatter.summary(error))
 
 
-def _declaration(slot: Slot) -> dict[str, str]:
+def _declaration(slot: Slot) -> Mapping[str, object]:
     if path_type := PATH_TYPES.get(slot.group):
-        return {"payload": slot.name, "as": path_type}
+        return {"payload": slot.name, "as": path_type, **({} if slot.is_optional else {"required": True})}
     return {
         "properties": {"property": slot.name},
         "numbers": {"property": slot.name, "as": "i64"},
@@ -95,7 +99,9 @@ class Meta:
             _path_types = [PATH_TYPES.get(slot.group) for slot in _slots]
             _unavailable.check()
             _stacks.log_if_asked(_PROJECT_DIR)
-            return json.dumps([_declaration(slot) for slot in _slots])
+            fields = [_declaration(slot) for slot in _slots]
+            has_required = any("required" in field for field in fields)
+            return json.dumps([*fields, _REQUIRED_PATHS] if has_required else fields)
         except BaseException as error:
             raise Err(_report(error)) from None
         finally:

@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Any, Literal, get_args
 
 from ._extension import Extension
-from ._message import SCHEMA_FIELDS, DecodedField, Field, Message, Slot
+from ._message import PATH_TYPES, SCHEMA_FIELDS, DecodedField, Field, Message, Slot
 
 _MAX_DELAY_MS = 2**32 - 1
 
@@ -44,6 +44,15 @@ def to_verdict(result: object) -> Verdict:
     if isinstance(result, bool):
         return ACCEPT if result else REJECT
     raise TypeError(f"the filter returned {result!r:.80}; expected True, False or a weir.Verdict")
+
+
+class _OptionalPath(str):
+    __slots__ = ()
+
+
+def optional(path: str) -> str:
+    """Marks a declared path that a message's schema may lack. Without the mark, such a message fails."""
+    return _OptionalPath(path)
 
 
 type Names[N: str] = Iterable[N] | Callable[[Any], Iterable[N]]
@@ -84,8 +93,11 @@ def _slots(group: str, names: Iterable[str]) -> list[Slot]:
     for name in names:
         if group == "fields" and name not in known:
             raise ValueError(f"unknown field {name!r}; expected one of {', '.join(known)}")
+        is_optional = isinstance(name, _OptionalPath)
+        if is_optional and group not in PATH_TYPES:
+            raise ValueError(f"{name!r} is in {group}, but only a payload path can be optional")
         parts = SCHEMA_FIELDS if (group, name) == ("fields", "schema") else (name,)
-        slots += [Slot(group, part) for part in parts]
+        slots += [Slot(group, part, is_optional) for part in parts]
     return slots
 
 
@@ -107,8 +119,8 @@ def filter(
     """Declares a function of `(message)` or `(message, config)` as the project's filter.
 
     The filter can read only what is listed here. The `payload_` lists have paths such as `customer.tier`,
-    which weir decodes. `numbers` are properties that are read as integers. Each list may also be a
-    function of the configuration.
+    which weir decodes, and which are required unless they are `weir.optional`. `numbers` are properties that
+    are read as integers. Each list may also be a function of the configuration.
     """
     return lambda function: Filter(
         class_name,

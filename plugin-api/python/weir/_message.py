@@ -53,6 +53,7 @@ class Slot(NamedTuple):
 
     group: str
     name: str
+    is_optional: bool = False
 
 
 class Schema(NamedTuple):
@@ -94,7 +95,7 @@ class Message:
         self._subscription_properties: dict[str, Column[str]] = {}
         self._consumer_properties: dict[str, Column[str]] = {}
         self._fields: dict[str, Column[Any]] = {}
-        for (group, name), column in columns:
+        for (group, name, _), column in columns:
             getattr(self, "_" + group)[name] = column
 
     def payload_text(self, path: str) -> str | None:

@@ -11,13 +11,10 @@ from . import _table
 from ._filter import Filter, Reading, Verdict, to_verdict
 from ._lister import Lister, Mode, Request, TopicSet
 from ._message import PATH_TYPES, SCHEMA_FIELDS, Message, Schema, Slot
+from ._sample_paths import cell_at
 from ._transform import Changes, Transform, to_changes
 
 __all__ = ["MessageValues", "apply", "evaluate", "list_topics", "put_table"]
-
-# The two forms of a name in a path.
-_QUOTED = r'\[("(?:[^"\\]|\\.)*")]'
-_PLAIN = r"""([^\s.[\]*"']+)"""
 
 # The local time zone of every extension.
 if hasattr(time, "tzset"):
@@ -76,6 +73,8 @@ def _call(extension: Reading, config: object, values: MessageValues) -> object:
     cells["decoded_payload"] = (
         json.dumps(values["decoded_payload"]) if is_decoded else payload.decode(errors="replace")
     )
+    if is_decoded or "payload" not in values:
+        cells["document"] = json.dumps(values.get("decoded_payload")).encode()
     cells["decoded_key"] = json.dumps(values.get("decoded_key", values.get("key")))
     if "schema" in values:
         cells.update(zip(SCHEMA_FIELDS, values["schema"], strict=True))
@@ -89,32 +88,9 @@ def _to_bytes(payload: object) -> bytes:
     return (payload if isinstance(payload, str) else json.dumps(payload, separators=(",", ":"))).encode()
 
 
-def _value_at(path: str, path_type: str, document: str) -> object:
-    """Raises where weir would fail the message."""
-    if not re.fullmatch(rf"(?:{_QUOTED}|{_PLAIN})(?:{_QUOTED}|\.{_PLAIN})*", path):
-        raise ValueError(f"invalid path {path!r}")
-    value = json.loads(document or "null")
-    for quoted, name in re.findall(f"{_QUOTED}|{_PLAIN}", path):
-        if not isinstance(value, dict | None):
-            raise TypeError(f"{path} does not lead through objects")
-        value = (value or {}).get(name or json.loads(quoted))
-    match path_type, value:
-        case (_, None) | ("text", str()) | ("bool", bool()):
-            return value
-        case "json", _:
-            return json.dumps(value)
-        case "f64", int() | float() if not isinstance(value, bool):
-            return float(value)
-        case "i64", int() if not isinstance(value, bool) and -(2**63) <= value < 2**63:
-            return value
-        case "i64", float() if value.is_integer() and abs(value) < 2**53:
-            return int(value)
-    raise TypeError(f"{path} is {value!r}, but is declared as {path_type}")
-
-
 def _cell(slot: Slot, cells: Mapping[str, Any]) -> object:
     if path_type := PATH_TYPES.get(slot.group):
-        return _value_at(slot.name, path_type, cells["decoded_payload"])
+        return cell_at(slot.name, path_type, cells.get("document", cells["payload"]))
     if slot.group == "fields" and slot.name.endswith("properties"):
         has_owner = slot.name != "consumer_properties" or slot.name in cells or "consumer" in cells
         return json.dumps(dict(cells.get(slot.name, {}))) if has_owner else None

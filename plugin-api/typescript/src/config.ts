@@ -77,6 +77,10 @@ function memberSchema(member: unknown, name: string): object {
 export function withDefaults(setting: Setting, name: string, value: unknown = setting.default): unknown {
   const { items, properties = {}, additionalProperties = { optional: true } } = setting;
   if (value === undefined && isRequired(setting)) throw new TypeError(`${name} is required`);
+  if (typeof value === "bigint" && setting.type === "integer") {
+    throw new RangeError(`${name} is beyond 2^53, so a number would round it: make the setting a string`);
+  }
+  if (typeof value === "bigint" && setting.type === "number") return Number(value);
   if (typeof value !== "object" || value === null) return value;
   if (Array.isArray(value)) return value.map((item) => withDefaults(items ?? {}, name, item));
   const members: Record<string, unknown> = { ...mapValues(properties, () => undefined), ...value };

@@ -9,6 +9,7 @@ import {
   FIELDS,
   type Group,
   GROUPS,
+  isPathGroup,
   type Message,
   SCHEMA_FIELDS,
   type Slot,
@@ -36,19 +37,30 @@ export function toReschedule(result: unknown): Reschedule {
   throw new TypeError(`the filter returned ${typeName(result)}; expected true, false or reschedule(ms)`);
 }
 
+export interface OptionalPath {
+  readonly optional: string;
+}
+
+/** Marks a declared path that a message's schema may lack. Without the mark, such a message fails. */
+export function optional(path: string): OptionalPath {
+  return { optional: path };
+}
+
+type Paths<C> = Names<C, string | OptionalPath>;
+
 type Names<C, Name = string> = readonly Name[] | ((config: NoInfer<C>) => readonly Name[]);
 
 /** A filter can read only what is listed here. Each list may also be a function of the configuration. */
 export interface FilterOptions<S extends Settings, C> extends Options<S, C> {
   /** Paths of the payload, such as `customer.tier`, which weir decodes. Another type there fails the message. */
-  payloadTexts?: Names<C>;
-  /** Paths of integers. */
-  payloadNumbers?: Names<C>;
+  payloadTexts?: Paths<C>;
+  /** Paths of 64-bit integers, for `payloadNumber` and `payloadBigInt`. */
+  payloadNumbers?: Paths<C>;
   /** Paths of any numbers. */
-  payloadFloats?: Names<C>;
-  payloadBools?: Names<C>;
+  payloadFloats?: Paths<C>;
+  payloadBools?: Paths<C>;
   /** Paths of any values, such as lists. */
-  payloadValues?: Names<C>;
+  payloadValues?: Paths<C>;
   properties?: Names<C>;
   /** Properties that are read as integers. */
   numbers?: Names<C>;
@@ -84,9 +96,13 @@ export function defineFilter<const S extends Settings, C = ConfigOf<S>>(
   }));
 }
 
-function toSlots(group: Group, names: readonly string[]): Slot[] {
+function toSlots(group: Group, names: readonly (string | OptionalPath)[]): Slot[] {
   if (!Array.isArray(names)) throw new TypeError(`${group} must be an array, not ${typeName(names)}`);
-  return [...new Set<string>(names)].flatMap((name): Slot[] => {
+  return [...new Set<string | OptionalPath>(names)].flatMap((name): Slot[] => {
+    if (typeof name !== "string") {
+      if (isPathGroup(group)) return [{ group, name: name.optional, isOptional: true }];
+      throw new TypeError(`${group} must have only strings; only a payload path can be optional`);
+    }
     if (group !== "fields") return [{ group, name }];
     const known: readonly string[] = [...FIELDS, ...DECODED_FIELDS];
     if (!known.includes(name)) {

@@ -33,6 +33,12 @@ export const DECODED_FIELDS = ["decodedPayload", "decodedKey"] as const;
 
 export type DecodedField = (typeof DECODED_FIELDS)[number];
 
+/** The fields that are 64-bit integers. */
+export type IntegerField = Extract<
+  Field,
+  `${string}Time` | "sequenceId" | "redeliveryCount" | "rocketmqQueue" | "rocketmqOffset"
+>;
+
 export const SCHEMA_FIELDS = ["schemaType", "schemaDefinition", "schemaVersion"] as const;
 
 /** The options that declare paths, and their types in the contract. */
@@ -66,11 +72,12 @@ export type Group = (typeof GROUPS)[number];
 export interface Slot {
   readonly group: Group;
   readonly name: string;
+  readonly isOptional?: boolean;
 }
 
 export type Properties = Readonly<Record<string, string>>;
 
-/** The values of one field, by row. */
+/** The values of one field, by row. An integer is a `bigint` only if a number would round it. */
 export interface Column {
   (row: number): unknown;
   /** Turns a cell of bytes into a string, if the host has found that all are ASCII. */
@@ -87,9 +94,15 @@ export interface Schema {
 }
 
 /** The message that is being evaluated. The object is reused, so keep its values instead of itself. */
-export type Message = Omit<Cursor, "row" | "undeclaredRead" | "setColumn">;
+export type Message = Omit<Cursor, "row" | "failedRead" | "setColumn">;
 
 const utf8 = new TextDecoder("utf-8", { fatal: true });
+
+type Integer = number | bigint | undefined;
+
+function toBigInt(cell: unknown): bigint | undefined {
+  return cell === undefined ? undefined : BigInt(cell as number | bigint);
+}
 
 function noColumns(): Record<string, Column | undefined> {
   return Object.create(null) as Record<string, Column>;
@@ -99,7 +112,7 @@ function noColumns(): Record<string, Column | undefined> {
 export class Cursor {
   row = 0;
   /** Fails the message even if the filter catches it, which could otherwise reject every message. */
-  undeclaredRead: Error | undefined = undefined;
+  failedRead: Error | undefined = undefined;
 
   readonly #payloadTexts = noColumns();
   readonly #payloadNumbers = noColumns();
@@ -136,10 +149,16 @@ export class Cursor {
     return column(this.row) as string | undefined;
   }
 
-  /** Returns an integer of the payload, or `undefined`. It is rounded beyond 2^53. */
+  /** Returns an integer of the payload, or `undefined`. Beyond 2^53, the message fails: use {@link payloadBigInt}. */
   payloadNumber(path: string): number | undefined {
     const column = this.#payloadNumbers[path] ?? this.undeclared("payloadNumbers", path);
-    return column(this.row) as number | undefined;
+    const value = column(this.row) as Integer;
+    return typeof value === "bigint" ? this.tooLarge("payloadBigInt", path) : value;
+  }
+
+  /** Returns an integer of the payload with all its 64 bits, or `undefined`. Declare it in `payloadNumbers`. */
+  payloadBigInt(path: string): bigint | undefined {
+    return toBigInt((this.#payloadNumbers[path] ?? this.undeclared("payloadNumbers", path))(this.row));
   }
 
   /** Returns any number of the payload, or `undefined`. */
@@ -165,9 +184,20 @@ export class Cursor {
     return (this.#properties[name] ?? this.undeclared("properties", name))(this.row) as string | undefined;
   }
 
-  /** Returns a property that is a 64-bit decimal integer, or `undefined`. It is rounded beyond 2^53. */
+  /** Returns a property that is a 64-bit decimal integer, or `undefined`. Beyond 2^53, the message fails. */
   number(name: string): number | undefined {
-    return (this.#numbers[name] ?? this.undeclared("numbers", name))(this.row) as number | undefined;
+    const value = (this.#numbers[name] ?? this.undeclared("numbers", name))(this.row) as Integer;
+    return typeof value === "bigint" ? this.tooLarge("propertyBigInt", name) : value;
+  }
+
+  /** Like {@link number}, with all 64 bits. Declare the property in `numbers`. */
+  propertyBigInt(name: string): bigint | undefined {
+    return toBigInt((this.#numbers[name] ?? this.undeclared("numbers", name))(this.row));
+  }
+
+  /** Returns a field such as `sequenceId` with all its 64 bits. Its getter fails the message beyond 2^53. */
+  fieldBigInt(name: IntegerField): bigint | undefined {
+    return toBigInt(this.field(name));
   }
 
   /** Returns a property of the subscription, or `undefined` if it is not set. */
@@ -195,9 +225,9 @@ export class Cursor {
     return column.toText ? column.toText(cell) : utf8.decode(cell);
   }
 
-  /** Returns the parsed payload. Throws if it is not JSON. */
+  /** Returns the parsed payload, in which an integer beyond 2^53 is a `bigint`. Throws if it is not JSON. */
   json(): unknown {
-    return JSON.parse(this.text());
+    return parseExact(this.text());
   }
 
   /**
@@ -242,17 +272,17 @@ export class Cursor {
 
   /** The publish time, in milliseconds since the Unix epoch. */
   get publishTime(): number | undefined {
-    return this.field("publishTime") as number | undefined;
+    return this.integer("publishTime");
   }
 
   /** The event time, in milliseconds since the Unix epoch. */
   get eventTime(): number | undefined {
-    return this.field("eventTime") as number | undefined;
+    return this.integer("eventTime");
   }
 
   /** The producer's sequence id. */
   get sequenceId(): number | undefined {
-    return this.field("sequenceId") as number | undefined;
+    return this.integer("sequenceId");
   }
 
   /** The subscription's name. */
@@ -272,7 +302,7 @@ export class Cursor {
 
   /** How often a consumer has received the message and requested redelivery. */
   get redeliveryCount(): number | undefined {
-    return this.field("redeliveryCount") as number | undefined;
+    return this.integer("redeliveryCount");
   }
 
   /** All properties. One that is declared by name is much cheaper. */
@@ -297,12 +327,12 @@ export class Cursor {
 
   /** The number of a RocketMQ message's queue. */
   get rocketmqQueue(): number | undefined {
-    return this.field("rocketmqQueue") as number | undefined;
+    return this.integer("rocketmqQueue");
   }
 
   /** The offset of a RocketMQ message in its queue. */
   get rocketmqOffset(): number | undefined {
-    return this.field("rocketmqOffset") as number | undefined;
+    return this.integer("rocketmqOffset");
   }
 
   /** The cluster from which Pulsar has replicated the message. */
@@ -312,7 +342,7 @@ export class Cursor {
 
   /** The time until which a Pulsar message is delayed, in milliseconds since the Unix epoch. */
   get deliverAtTime(): number | undefined {
-    return this.field("deliverAtTime") as number | undefined;
+    return this.integer("deliverAtTime");
   }
 
   /** Has no prototype, so that a name such as `constructor` is found only if it is a property. */
@@ -325,11 +355,23 @@ export class Cursor {
     return (this.#fields[name] ?? this.undeclared("fields", name))(this.row);
   }
 
+  private integer(name: string): number | undefined {
+    const value = (this.#fields[name] ?? this.undeclared("fields", name))(this.row) as Integer;
+    return typeof value === "bigint" ? this.tooLarge("fieldBigInt", name) : value;
+  }
+
+  private tooLarge(method: string, name: string): never {
+    this.failedRead = new RangeError(
+      `${name} is beyond 2^53, so a number would round it: read it with ${method}(${JSON.stringify(name)})`,
+    );
+    throw this.failedRead;
+  }
+
   private undeclared(group: Group, name: string): never {
-    this.undeclaredRead = new ReferenceError(
+    this.failedRead = new ReferenceError(
       `"${name}" is not declared: add it to ${group}: [...] in defineFilter`,
     );
-    throw this.undeclaredRead;
+    throw this.failedRead;
   }
 }
 
@@ -343,10 +385,10 @@ Object.setPrototypeOf(
         if (typeof name === "symbol" || name in base || name === "toJSON" || name === "then") {
           return Reflect.get(base, name);
         }
-        cursor.undeclaredRead = new TypeError(
+        cursor.failedRead = new TypeError(
           `a message has no member "${name}": use payloadText(path), property(name), number(name), json() or a declared field`,
         );
-        throw cursor.undeclaredRead;
+        throw cursor.failedRead;
       },
     },
   ),

@@ -1,7 +1,7 @@
 /** Runs filters and listers in unit tests, without a component or a server. Exceptions reach the test. */
 
 import { type Filter, toReschedule, type Verdict } from "./filter.ts";
-import { parseExact, stringifyExact } from "./json.ts";
+import { stringifyExact } from "./json.ts";
 import {
   decodeNames,
   encodeNames,
@@ -14,19 +14,22 @@ import {
 import {
   Cursor,
   type Field,
+  type IntegerField,
   isPathGroup,
   type Message,
-  type PathGroup,
   type Properties,
   type Slot,
 } from "./message.ts";
+import { cellAt, integerCell } from "./sample-paths.ts";
 import { connectTables } from "./table.ts";
 
 // The local time zone of every extension.
 process.env["TZ"] = "UTC";
 
 /** The content of a test message. What is left out is missing, except that the payload is empty. */
-export interface MessageValues extends Partial<Pick<Message, Exclude<Field, "payload">>> {
+export interface MessageValues extends Partial<
+  Pick<Message, Exclude<Field, "payload" | IntegerField>> & Record<IntegerField, number | bigint | undefined>
+> {
   /** Bytes, text, or any other value, which is written as JSON. */
   payload?: unknown;
   /** Any value that JSON can hold, in which paths are found. By default it is the payload, read as JSON. */
@@ -48,50 +51,23 @@ export function evaluate<Config>(
     message.setColumn(slot, () => value);
   }
   const result = instance.evaluate(message, instance.config);
-  if (message.undeclaredRead) throw message.undeclaredRead;
+  if (message.failedRead) throw message.failedRead;
   return typeof result === "boolean" ? result : toReschedule(result);
 }
 
 function toBytes(payload: unknown = ""): Uint8Array {
   if (payload instanceof Uint8Array) return payload;
-  return new TextEncoder().encode(typeof payload === "string" ? payload : JSON.stringify(payload));
-}
-
-// The two forms of a name in a path.
-const QUOTED = String.raw`\[("(?:[^"\\]|\\.)*")\]`;
-const PLAIN = String.raw`[^\s.[\]*"']+`;
-
-/** Throws where weir would fail the message. */
-function valueAt(path: string, group: PathGroup, document: string): unknown {
-  if (!new RegExp(`^(${QUOTED}|${PLAIN})(${QUOTED}|\\.${PLAIN})*$`).test(path)) {
-    throw new SyntaxError(`invalid path ${path}`);
-  }
-  let value = parseExact(document || "null");
-  for (const [step, quoted] of path.matchAll(new RegExp(`${QUOTED}|${PLAIN}`, "g"))) {
-    if (typeof value !== "object" || Array.isArray(value)) {
-      throw new TypeError(`${path} does not lead through objects`);
-    }
-    const name = quoted === undefined ? step : (JSON.parse(quoted) as string);
-    value = value && Object.hasOwn(value, name) ? (value as Record<string, unknown>)[name] : null;
-  }
-  if (value === null) return undefined;
-  if (group === "payloadValues") return stringifyExact(value);
-  const isInteger =
-    typeof value === "bigint" ? BigInt.asIntN(64, value) === value : Number.isSafeInteger(value);
-  if (typeof value === "bigint") value = Number(value);
-  const fits = {
-    payloadTexts: typeof value === "string",
-    payloadNumbers: isInteger,
-    payloadFloats: typeof value === "number",
-    payloadBools: typeof value === "boolean",
-  }[group];
-  if (!fits) throw new TypeError(`${path} is ${stringifyExact(value)}, but is declared in ${group}`);
-  return value;
+  return new TextEncoder().encode(typeof payload === "string" ? payload : stringifyExact(payload));
 }
 
 function cell({ group, name }: Slot, values: MessageValues): unknown {
   if (isPathGroup(group)) {
-    return valueAt(name, group, cell({ group: "fields", name: "decodedPayload" }, values) as string);
+    const { payload = null, decodedPayload } = values;
+    return cellAt(
+      name,
+      group,
+      toBytes(decodedPayload === undefined ? payload : stringifyExact(decodedPayload)),
+    );
   }
   if (group === "fields") {
     const fields: Record<string, unknown> = {
@@ -111,13 +87,12 @@ function cell({ group, name }: Slot, values: MessageValues): unknown {
       schemaDefinition: values.schema?.definition,
       schemaVersion: values.schema?.version,
     };
-    return fields[name];
+    const value = fields[name];
+    return typeof value === "bigint" ? integerCell(value) : value;
   }
   if (group !== "numbers") return values[group]?.[name];
   const text = values.properties?.[name] ?? "";
-  return /^[+-]?\d+$/.test(text) && BigInt.asIntN(64, BigInt(text)) === BigInt(text)
-    ? Number(text)
-    : undefined;
+  return /^[+-]?\d+$/.test(text) ? integerCell(BigInt(text)) : undefined;
 }
 
 /**

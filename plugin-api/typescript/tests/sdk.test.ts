@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { defineFilter, defineLister, type Message, reschedule } from "weir";
+import { defineFilter, defineLister, type Message, optional, reschedule } from "weir";
 import { evaluate, listTopics } from "weir/testing";
 
 import * as utf8 from "../src/component/utf8.ts";
@@ -36,6 +36,7 @@ await test("wrong declarations name the mistake", () => {
   const cases: [object, RegExp][] = [
     [{ properties: "region" }, /properties must be an array/],
     [{ fields: ["colour"] }, /unknown field "colour"/],
+    [{ properties: [optional("a")] }, /only a payload path can be optional/],
     [{ config: { above: 5 } }, /above must be a schema/],
   ];
   for (const [options, expected] of cases) {

@@ -10,12 +10,13 @@ import weir.internal.Paths;
  *
  * <p>Create it while the filter is constructed. A path has names with dots between them, such as {@code customer.tier},
  * and {@code ["…"]} for any other name. A null counts as missing. A message that has another type there fails, and does
- * not reach the filter.
+ * not reach the filter. So does one whose schema lacks the path, unless that is {@link #optional}.
  *
  * @param <T> the type of its value
  */
 public final class PayloadPath<T> {
     private final Paths.Declaration declaration;
+    private boolean isOptional;
 
     private PayloadPath(String path, Paths.Type type) {
         declaration = Paths.declare(path, type);
@@ -44,6 +45,15 @@ public final class PayloadPath<T> {
     /** Declares any value, such as a list. It is JSON's null if it is missing. */
     public static PayloadPath<Json> value(String path) {
         return new PayloadPath<>(path, Paths.Type.JSON);
+    }
+
+    /** Marks this path as one that a message's schema may lack, and returns it. */
+    public PayloadPath<T> optional() {
+        if (!isOptional) {
+            isOptional = true;
+            Paths.markOptional(declaration);
+        }
+        return this;
     }
 
     Paths.Declaration declaration() {

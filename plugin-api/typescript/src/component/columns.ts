@@ -11,6 +11,7 @@ const NUMBER = 3;
 const CONSTANT = 1;
 const ALL_PRESENT = 2;
 const ASCII = 4;
+const UNSAFE = 2 ** 53;
 
 /** Returns the number of messages, and the columns by slot. A field that no message has may lack a column. */
 export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: number; columns: Column[] } {
@@ -35,8 +36,7 @@ export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: numbe
       column = (row) => values[row];
     } else if (type === NUMBER) {
       const values = new BigInt64Array(buffer, dataAt, cells);
-      const isBool = slots[slot]?.group === "payloadBools";
-      column = isBool ? (row) => Boolean(values[row]) : (row) => Number(values[row]);
+      column = slots[slot]?.group === "payloadBools" ? (row) => Boolean(values[row]) : integers(values);
     } else {
       const offsets = new Uint32Array(buffer, view.getUint32(at + 8, true), cells + 1);
       const data = new Uint8Array(buffer, dataAt, offsets[cells]);
@@ -49,6 +49,16 @@ export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: numbe
     columns[slot] = column;
   }
   return { rows, columns };
+}
+
+function integers(values: BigInt64Array): Column {
+  const halves = new Uint32Array(values.buffer, values.byteOffset, 2 * values.length);
+  return (row) => {
+    // Most integers have no upper half, and then need no call, which is expensive in QuickJS.
+    if (!halves[2 * row + 1]) return halves[2 * row];
+    const number = Number(values[row]);
+    return number < UNSAFE && number > -UNSAFE ? number : values[row];
+  };
 }
 
 function texts(data: Uint8Array, offsets: Uint32Array, flags: number): Column {

@@ -14,18 +14,24 @@ const REJECT = 1;
 const RESCHEDULE = 2;
 const FAILED = 3;
 
+/** Ends a list of fields that has a required path, so that a host which would ignore that refuses the list. */
+const REQUIRED_PATHS = { field: "required payload paths (weir 4.0 or later)" };
+
 export async function start(load: Load<FilterInstance>): Promise<{ meta: Meta; filter: object }> {
   let instance: FilterInstance;
   const message = new Cursor(host.payload);
   const meta = await createMeta("filter", load, (configured) => {
     instance = configured;
-    return instance.slots.map(declaration);
+    const fields = instance.slots.map(declaration);
+    return fields.some((field) => "required" in field) ? [...fields, REQUIRED_PATHS] : fields;
   });
   return { meta, filter: { judge: (batch: Uint8Array) => judge(instance, message, batch) } };
 }
 
-function declaration({ group, name }: Slot): object {
-  if (isPathGroup(group)) return { payload: name, as: PATH_TYPES[group] };
+function declaration({ group, name, isOptional }: Slot): object {
+  if (isPathGroup(group)) {
+    return { payload: name, as: PATH_TYPES[group], ...(!isOptional && { required: true }) };
+  }
   return {
     properties: { property: name },
     numbers: { property: name, as: "i64" },
@@ -50,7 +56,7 @@ function judge({ slots, config, evaluate }: FilterInstance, message: Cursor, bat
     message.row = row;
     try {
       const result = evaluate(message, config);
-      if (message.undeclaredRead) throw message.undeclaredRead;
+      if (message.failedRead) throw message.failedRead;
       if (result === false) continue;
       if (result === true) {
         codes[row] = ACCEPT;
@@ -61,7 +67,7 @@ function judge({ slots, config, evaluate }: FilterInstance, message: Cursor, bat
     } catch (error) {
       acknowledge(error);
       reportFailure(error);
-      message.undeclaredRead = undefined;
+      message.failedRead = undefined;
       codes[row] = FAILED;
     }
   }

@@ -3,6 +3,7 @@
 import * as host from "weir:extension/host@1.0.0";
 
 import type { Extension } from "../extension.ts";
+import { parseExact } from "../json.ts";
 import { connectTables } from "../table.ts";
 import { watchTopLevel } from "./build-time.ts";
 import { describeError } from "./format.ts";
@@ -35,7 +36,7 @@ export async function createMeta<Instance>(
         connect();
         return reporting(() => {
           connectTables(host);
-          return JSON.stringify(configured(extension.instantiate(JSON.parse(config) as object)));
+          return JSON.stringify(configured(extension.instantiate(parseExact(config) as object)));
         });
       },
     };

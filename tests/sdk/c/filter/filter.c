@@ -299,11 +299,12 @@ static const char *configure(void) {
     weir_read(WEIR_REPLICATED_FROM, NULL);
     weir_read(WEIR_DELIVER_AT_TIME, NULL);
     if (strcmp(label, "paths") == 0) {
-        weir_read(WEIR_PAYLOAD_TEXT, "a.text");
-        weir_read(WEIR_PAYLOAD_NUMBER, "a[\"the number\"]");
+        weir_read(WEIR_PAYLOAD_TEXT | WEIR_OPTIONAL, "a.text");
+        weir_read(WEIR_PAYLOAD_NUMBER | WEIR_OPTIONAL, "a[\"the number\"]");
+        weir_read(WEIR_PAYLOAD_FLOAT | WEIR_OPTIONAL, "float");
         weir_read(WEIR_PAYLOAD_FLOAT, "float");
-        weir_read(WEIR_PAYLOAD_BOOL, "flag");
-        weir_read(WEIR_PAYLOAD_VALUE, "value");
+        weir_read(WEIR_PAYLOAD_BOOL | WEIR_OPTIONAL, "flag");
+        weir_read(WEIR_PAYLOAD_VALUE | WEIR_OPTIONAL, "value");
     }
     if (strcmp(label, "decoded") == 0) {
         weir_read(WEIR_DECODED_PAYLOAD, NULL);

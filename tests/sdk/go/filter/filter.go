@@ -48,8 +48,9 @@ var filter = weir.Filter[config]{
 		}
 		if c.Label == "paths" {
 			return []weir.Field{
-				weir.PayloadText("a.text"), weir.PayloadNumber(`a["the number"]`), weir.PayloadFloat("float"),
-				weir.PayloadBool("flag"), weir.PayloadValue("value"),
+				weir.PayloadText("a.text").Optional(), weir.PayloadNumber(`a["the number"]`).Optional(),
+				weir.PayloadFloat("float").Optional(), weir.PayloadFloat("float"),
+				weir.PayloadBool("flag").Optional(), weir.PayloadValue("value").Optional(),
 			}, nil
 		}
 		if c.Label == "decoded" {

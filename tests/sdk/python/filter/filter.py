@@ -102,8 +102,8 @@ def render(value: str | int | bytes | None) -> str:
     return "missing" if value is None else str(value)
 
 
-def paths(path: str) -> Callable[[Config], list[str]]:
-    return lambda config: [path] if config.label == "paths" else []
+def paths(*declared: str) -> Callable[[Config], list[str]]:
+    return lambda config: list(declared) if config.label == "paths" else []
 
 
 def path_values(message: weir.Message) -> dict[str, str | int | bytes | None]:
@@ -122,11 +122,11 @@ def path_values(message: weir.Message) -> dict[str, str | int | bytes | None]:
     "conformance.Filter",
     properties=["do", "want", "text", "größe"],
     numbers=["number"],
-    payload_texts=paths("a.text"),
-    payload_numbers=paths('a["the number"]'),
-    payload_floats=paths("float"),
-    payload_bools=paths("flag"),
-    payload_values=paths("value"),
+    payload_texts=paths(weir.optional("a.text")),
+    payload_numbers=paths(weir.optional('a["the number"]')),
+    payload_floats=paths(weir.optional("float"), "float"),
+    payload_bools=paths(weir.optional("flag")),
+    payload_values=paths(weir.optional("value")),
     subscription_properties=["tier"],
     consumer_properties=["zone"],
     fields=lambda config: (

@@ -1,6 +1,15 @@
 /** The conformance filter, which does what the property `do` says. */
 
-import { defineFilter, type Message, reschedule, Table, type TableKey, type Verdict } from "weir";
+import {
+  defineFilter,
+  type Message,
+  optional,
+  type OptionalPath,
+  reschedule,
+  Table,
+  type TableKey,
+  type Verdict,
+} from "weir";
 
 type Value = string | number | bigint | Uint8Array | null | undefined;
 
@@ -8,7 +17,7 @@ function values(message: Message): Record<string, Value> {
   return {
     text: message.property("text"),
     größe: message.property("größe"),
-    number: message.number("number"),
+    number: message.propertyBigInt("number"),
     tier: message.subscriptionProperty("tier"),
     zone: message.consumerProperty("zone"),
     key: message.key,
@@ -17,7 +26,7 @@ function values(message: Message): Record<string, Value> {
     producer: message.producer,
     "publish-time": message.publishTime,
     "event-time": message.eventTime,
-    "sequence-id": message.sequenceId,
+    "sequence-id": message.fieldBigInt("sequenceId"),
     payload: message.payload,
     subscription: message.subscription,
     consumer: message.consumer,
@@ -89,8 +98,8 @@ function render(value: Value): string {
   return String(value ?? "missing");
 }
 
-function paths(path: string) {
-  return (config: { label: string }) => (config.label === "paths" ? [path] : []);
+function paths(...declared: (string | OptionalPath)[]) {
+  return (config: { label: string }) => (config.label === "paths" ? declared : []);
 }
 
 function pathValues(message: Message): Record<string, Value> {
@@ -98,7 +107,7 @@ function pathValues(message: Message): Record<string, Value> {
   const [number, flag] = [message.payloadFloat("float"), message.payloadBool("flag")];
   return {
     "path-text": text,
-    "path-number": message.payloadNumber('a["the number"]'),
+    "path-number": message.payloadBigInt('a["the number"]'),
     "path-float": number === undefined ? undefined : number * 4,
     "path-bool": typeof flag === "boolean" ? Number(flag) : undefined,
     "path-value": message.payloadValue("value") as Value,
@@ -116,11 +125,11 @@ export default defineFilter(
     },
     properties: ["do", "want", "text", "größe"],
     numbers: ["number"],
-    payloadTexts: paths("a.text"),
-    payloadNumbers: paths('a["the number"]'),
-    payloadFloats: paths("float"),
-    payloadBools: paths("flag"),
-    payloadValues: paths("value"),
+    payloadTexts: paths(optional("a.text")),
+    payloadNumbers: paths(optional('a["the number"]')),
+    payloadFloats: paths(optional("float"), "float"),
+    payloadBools: paths(optional("flag")),
+    payloadValues: paths(optional("value")),
     subscriptionProperties: ["tier"],
     consumerProperties: ["zone"],
     fields: (config) => [

@@ -21,7 +21,7 @@ const FILTER: &str = "conformance.Filter";
 /// Has characters of every UTF-8 length, and some that are special in JSON and in format strings.
 const TEXT: &str = "Zürich 東京 🚀 \"q\" \\ %s";
 
-/// The largest integer that every language represents exactly.
+/// The largest integer that JavaScript's `number` tells from its neighbours.
 const MAX_INTEGER: i64 = (1 << 53) - 1;
 
 fn run(project: &Project, lines: &[Value], config: &Value) -> Vec<Value> {
@@ -65,13 +65,14 @@ fn message_cases() -> Vec<Value> {
         cases.push(reads(name, json!({}), "missing"));
     }
     let number = |text: &str, want: &str| reads("number", json!({"properties": {"number": text}}), want);
-    for text in [0, -1, 1 << 31, -(1 << 32), MAX_INTEGER, -MAX_INTEGER].map(|n| n.to_string()) {
+    for text in [0, -1, 1 << 31, -(1 << 32), MAX_INTEGER, -MAX_INTEGER, i64::MAX, i64::MIN].map(|n| n.to_string()) {
         cases.push(number(&text, &text));
     }
     cases.extend(["", "1.5", "high"].map(|text| number(text, "missing")));
     for (name, n) in ["publish-time", "event-time", "sequence-id"].into_iter().zip(1_700_000_000_123_i64..) {
         cases.push(reads(name, json!({name: n}), &n.to_string()));
     }
+    cases.push(reads("sequence-id", json!({"sequence-id": i64::MAX}), &i64::MAX.to_string()));
     cases.push(reads("producer", json!({"producer": TEXT}), TEXT));
 
     // A guest has to fetch payloads of more than 4 KiB from the host.
@@ -130,7 +131,7 @@ fn check_paths(project: &Project) {
     let fails =
         |payload: Value| json!({"payload": payload, "properties": {"do": "accept"}, "expect": "fail"});
     let mut cases = vec![fails(json!({"a": {"text": 7}}))];
-    for (text, number, float, flag) in [(TEXT, -MAX_INTEGER, -2.25, true), ("", 0, 0.0, false)] {
+    for (text, number, float, flag) in [(TEXT, i64::MIN + 1, -2.25, true), ("", 0, 0.0, false), ("a", MAX_INTEGER + 2, 0.5, true)] {
         let payload =
             json!({"a": {"text": text, "the number": number}, "float": float, "flag": flag, "value": 7});
         let wanted = [
@@ -148,13 +149,20 @@ fn check_paths(project: &Project) {
     for message in [json!({"payload": {"a": null, "flag": null}}), json!({"tombstone": true})] {
         cases.extend(names.map(|name| reads(name, message.clone(), "missing")));
     }
-    let record = json!({"type": "record", "name": "R", "fields": [{"name": "float", "type": "long"}]});
-    cases.push(reads(
-        "path-float",
-        json!({"schema-type": "AVRO", "schema-definition": record, "payload-base64": "Ag=="}),
-        "4",
-    ));
-    let reason = run(project, &cases, &json!({"label": "paths"}))[0]["failure"]["reason"].to_string();
+    let avro = |field: &str| {
+        let record = json!({"type": "record", "name": "R", "fields": [{"name": field, "type": "long"}]});
+        json!({"schema-type": "AVRO", "schema-definition": record, "payload-base64": "Ag=="})
+    };
+    // Only `float` is required.
+    cases.extend(
+        names.map(|name| reads(name, avro("float"), if name == "path-float" { "4" } else { "missing" })),
+    );
+    let mut renamed = reads("path-float", avro("double"), "missing");
+    renamed["expect"] = "fail".into();
+    cases.push(renamed);
+    let results = run(project, &cases, &json!({"label": "paths"}));
+    let [reason, gone] = [0, cases.len() - 1].map(|case| results[case]["failure"]["reason"].to_string());
+    assert!(gone.contains("payload.float"), "{gone}");
     assert!(
         reason.contains("payload.a.text is an integer, but the extension reads it as a string"),
         "{reason}"

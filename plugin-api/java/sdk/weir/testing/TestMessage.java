@@ -6,14 +6,9 @@ import java.util.EnumMap;
 import java.util.EnumSet;
 import java.util.LinkedHashMap;
 import java.util.Map;
-import java.util.Optional;
-import java.util.OptionalDouble;
 import java.util.OptionalLong;
 import java.util.Set;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import weir.Field;
-import weir.Json;
 import weir.Message;
 import weir.internal.Paths;
 
@@ -21,7 +16,8 @@ import weir.internal.Paths;
  * A message for unit tests, to pass to a filter's method {@code evaluate}.
  *
  * <p>A new one has an empty payload, no properties and no consumer. Its other fields are missing, or JSON's null.
- * Paths are found in the decoded payload if that is set, and otherwise in the payload, as JSON.
+ * Paths are found in the decoded payload if that is set, and otherwise in the payload, as JSON. Where weir would
+ * fail the message before it calls the filter, reading the path throws.
  */
 public final class TestMessage extends Message {
     private static final Set<Field> MAPS =
@@ -29,18 +25,16 @@ public final class TestMessage extends Message {
     private static final Set<Field> NUMBERS = EnumSet.of(Field.PUBLISH_TIME, Field.EVENT_TIME, Field.SEQUENCE_ID,
             Field.SCHEMA_VERSION, Field.REDELIVERY_COUNT, Field.ROCKETMQ_QUEUE, Field.ROCKETMQ_OFFSET,
             Field.DELIVER_AT_TIME);
-    private static final String QUOTED = "\\[(\"(?:[^\"\\\\]|\\\\.)*\")]";
-    private static final String PLAIN = "[^\\s.\\[\\]*\"']+";
-    private static final Pattern STEP = Pattern.compile(QUOTED + "|" + PLAIN);
-    private static final Pattern PATH = Pattern.compile("(%1$s|%2$s)(%1$s|\\.%2$s)*".formatted(QUOTED, PLAIN));
 
     private final Map<Field, byte[]> values = new EnumMap<>(Field.class);
     private final Map<Field, Long> numbers = new EnumMap<>(Field.class);
     private final Map<Field, Map<String, String>> maps = new EnumMap<>(Field.class);
+    private boolean hasPayload;
 
     /** Creates an empty message. */
     public TestMessage() {
-        with(Field.PAYLOAD, "").with(Field.DECODED_PAYLOAD, "null").with(Field.DECODED_KEY, "null");
+        values.put(Field.PAYLOAD, new byte[0]);
+        with(Field.DECODED_PAYLOAD, "null").with(Field.DECODED_KEY, "null");
         map(Field.PROPERTIES);
         map(Field.SUBSCRIPTION_PROPERTIES);
     }
@@ -76,6 +70,7 @@ public final class TestMessage extends Message {
         if (field == Field.CONSUMER) {
             map(Field.CONSUMER_PROPERTIES);
         }
+        hasPayload |= field == Field.PAYLOAD;
         values.put(field, bytes.clone());
         return this;
     }
@@ -111,22 +106,8 @@ public final class TestMessage extends Message {
 
     @Override
     protected Object readPath(Paths.Declaration path) {
-        if (!PATH.matcher(path.path()).matches()) {
-            throw new IllegalArgumentException("invalid path " + path.path());
-        }
-        Json value = decodedPayload().isPresent() || payload().length == 0 ? decodedPayload() : json();
-        for (Matcher step = STEP.matcher(path.path()); value.isPresent() && step.find();) {
-            String name = step.group(1) == null ? step.group() : Json.parse(step.group(1)).asString();
-            value = value.asMap().getOrDefault(name, Json.parse("null"));
-        }
-        boolean isPresent = value.isPresent();
-        return switch (path.type()) {
-            case TEXT -> isPresent ? value.asString() : null;
-            case I64 -> isPresent ? OptionalLong.of(value.asLong()) : OptionalLong.empty();
-            case F64 -> isPresent ? OptionalDouble.of(value.asDouble()) : OptionalDouble.empty();
-            case BOOL -> isPresent ? Optional.of(value.asBoolean()) : Optional.empty();
-            case JSON -> value;
-        };
+        return SamplePaths.valueAt(path, decodedPayload().isPresent() || !hasPayload
+                ? values.get(Field.DECODED_PAYLOAD) : payload());
     }
 
     private Map<String, String> map(Field field) {

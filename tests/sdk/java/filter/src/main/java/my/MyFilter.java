@@ -43,11 +43,12 @@ public final class MyFilter implements Filter {
         this.config = config;
         this.plans = config.label().equals("table") ? Table.declare("plans", "tier") : null;
         if (config.label().equals("paths")) {
-            PayloadPath.text("a.text");
-            PayloadPath.number("a[\"the number\"]");
+            PayloadPath.text("a.text").optional();
+            PayloadPath.number("a[\"the number\"]").optional();
+            PayloadPath.floating("float").optional();
             PayloadPath.floating("float");
-            PayloadPath.bool("flag");
-            PayloadPath.value("value");
+            PayloadPath.bool("flag").optional();
+            PayloadPath.value("value").optional();
         }
     }
 
