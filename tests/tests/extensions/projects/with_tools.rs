@@ -79,7 +79,7 @@ fn check_filter(language: &str) -> Project {
     const CLASS: &str = "my.UrgentOrders";
     let project = build_from_clone("urgent-orders", language, "filter");
     let tried = project.try_artifact("wasm", &json!({}));
-    assert_eq!(column(&tried, "verdict"), ["reject", "accept", "reject", "reject", "accept"]);
+    assert_eq!(column(&tried, "verdict"), ["reject", "accept", "reject", "fail", "accept"]);
 
     let weir = Home::new().start();
     succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
@@ -87,11 +87,12 @@ fn check_filter(language: &str) -> Project {
     let consumer = python::start("consume.py", &[&weir.service_url(), "orders", "s", "--count", "3"]);
     assert_eq!(consumer.json()["subscribed"], true);
     let mut producer = python::start("produce.py", &[&weir.service_url(), "orders"]);
-    for sample in fs::read_to_string(project.path("messages.jsonl")).unwrap().lines() {
+    let samples = fs::read_to_string(project.path("messages.jsonl")).unwrap();
+    for sample in samples.lines().filter(|sample| sample.contains("priority")) {
         let payload = sample.parse::<Value>().unwrap()["payload"].to_string();
         producer.send(&json!({ "payload": payload }).to_string());
     }
-    assert_eq!(producer.rest().len(), 5);
+    assert_eq!(producer.rest().len(), 4);
     let received = [consumer.json(), consumer.json(), consumer.json()];
     let item = |it: Value| it["payload"].as_str().unwrap().parse::<Value>().unwrap()["item"].clone();
     assert_eq!(received.map(item), ["a pump", "a rope", "a boat"]);
@@ -324,7 +325,7 @@ mod full {
         // The check needs neither the project's packages nor its configuration.
         fs::remove_dir_all(project.path("node_modules")).unwrap();
         fs::remove_file(project.path("tsconfig.json")).unwrap();
-        assert_warns(&project, "filter.ts(15,53): error TS2339: Property 'sku' does not exist");
+        assert_warns(&project, "filter.ts(17,53): error TS2339: Property 'sku' does not exist");
         check_lister("typescript");
     }
 

@@ -4,7 +4,11 @@ static int64_t above = 5;
 
 static weir_verdict judge(weir_message *message) {
     weir_integer priority = weir_payload_number(message, "priority");
-    return weir_accept_if(priority.present && priority.value > above);
+    if (!priority.present) {
+        // A rejected message is gone. A failure leaves it to the binding's failure policy.
+        return weir_fail(message, "the payload has no priority");
+    }
+    return weir_accept_if(priority.value > above);
 }
 
 const weir_filter weir_extension = {

@@ -12,6 +12,6 @@ int main() {
     assert(outcome_for("8") == WEIR_ACCEPTED);
     assert(outcome_for("7") == WEIR_REJECTED);
     assert(outcome_for("high") == WEIR_FAILED);
-    assert(weir_test().outcome == WEIR_REJECTED);
+    assert(weir_test().outcome == WEIR_FAILED);
     puts("ok");
 }

@@ -8,7 +8,11 @@ type config struct {
 
 func judge(c *config, m *weir.Message) (weir.Verdict, error) {
 	priority, ok := m.PayloadNumber("priority")
-	return weir.AcceptIf(ok && priority > c.Above), nil
+	if !ok {
+		// A rejected message is gone. An error leaves it to the binding's failure policy.
+		return 0, weir.Errorf("the payload has no priority")
+	}
+	return weir.AcceptIf(priority > c.Above), nil
 }
 
 var filter = weir.Filter[config]{

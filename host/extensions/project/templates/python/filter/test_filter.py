@@ -11,5 +11,6 @@ class FilterTest(unittest.TestCase):
         self.assertEqual(evaluate(is_urgent, payload={"priority": 6}), ACCEPT)
         self.assertEqual(evaluate(is_urgent, Config(above=6), payload={"priority": 6}), REJECT)
 
-    def test_rejects_a_message_without_a_priority(self) -> None:
-        self.assertEqual(evaluate(is_urgent), REJECT)
+    def test_fails_a_message_without_a_priority(self) -> None:
+        with self.assertRaisesRegex(ValueError, "no priority"):
+            evaluate(is_urgent, payload={"urgency": 6})

@@ -9,6 +9,6 @@ await test("accepts only priorities above the threshold", () => {
   assert.equal(evaluate(filter, { payload: { priority: 6 } }, { above: 6 }), false);
 });
 
-await test("rejects a message without a priority", () => {
-  assert.equal(evaluate(filter, {}), false);
+await test("fails a message without a priority", () => {
+  assert.throws(() => evaluate(filter, { payload: { urgency: 6 } }), /no priority/);
 });

@@ -9,6 +9,8 @@ export default defineFilter(
   },
   (message, config) => {
     const priority = message.payloadNumber("priority");
-    return priority !== undefined && priority > config.above;
+    // A rejected message is gone. An error leaves it to the binding's failure policy.
+    if (priority === undefined) throw new Error("the payload has no priority");
+    return priority > config.above;
   },
 );

@@ -27,6 +27,10 @@ public final class MyFilter implements Filter {
     @Override
     public Verdict evaluate(Message message) {
         OptionalLong priority = message.get(PRIORITY);
-        return Verdict.acceptIf(priority.isPresent() && priority.getAsLong() > config.above());
+        if (priority.isEmpty()) {
+            // A rejected message is gone. An exception leaves it to the binding's failure policy.
+            throw new IllegalArgumentException("the payload has no priority");
+        }
+        return Verdict.acceptIf(priority.getAsLong() > config.above());
     }
 }

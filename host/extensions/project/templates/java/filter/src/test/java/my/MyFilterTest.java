@@ -1,6 +1,7 @@
 package my;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import org.junit.jupiter.api.Test;
 import weir.Field;
@@ -17,7 +18,8 @@ class MyFilterTest {
     }
 
     @Test
-    void rejectsAMessageWithoutAPriority() {
-        assertEquals(Verdict.REJECT, filter.evaluate(new TestMessage()));
+    void failsAMessageWithoutAPriority() {
+        TestMessage renamed = new TestMessage().with(Field.PAYLOAD, "{\"urgency\": 6}");
+        assertThrows(IllegalArgumentException.class, () -> filter.evaluate(renamed));
     }
 }
