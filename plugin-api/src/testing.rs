@@ -27,6 +27,7 @@
 
 mod listing;
 mod message;
+mod path;
 mod table;
 #[cfg(test)]
 mod tests;

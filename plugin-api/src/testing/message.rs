@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use abi_stable::std_types::{RResult, RSlice, RString};
 use serde_json::Value;
 
+use super::path::cell_at;
 use crate::field::REQUIRED_PATHS;
 use crate::filter::{Ready, checked_reads};
 use crate::native::{Batch, Payloads, Slot};
@@ -20,7 +21,7 @@ pub struct TestMessage {
 }
 
 #[derive(Clone, Debug)]
-enum Cell {
+pub(super) enum Cell {
     Text(String),
     Bytes(Vec<u8>),
     Number(i64),
@@ -199,36 +200,10 @@ impl TestMessage {
         let field = |name: &str| self.cells.get(&("field".to_owned(), name.to_owned()));
         let json = match field("decoded-payload").or_else(|| field("payload")) {
             Some(Cell::Text(text)) => text.as_bytes(),
-            Some(Cell::Bytes(bytes)) if !bytes.is_empty() => bytes,
+            Some(Cell::Bytes(bytes)) => bytes,
             _ => b"null",
         };
-        let (mut value, mut rest) = (serde_json::from_slice::<Value>(json)?, path);
-        while !rest.is_empty() && !value.is_null() {
-            let (name, after) = match rest.strip_prefix('[').and_then(|quoted| quoted.split_once("\"]")) {
-                Some((quoted, after)) => (serde_json::from_str(&format!("{quoted}\""))?, after),
-                None => {
-                    let (name, after) = rest.split_at(rest.find(['.', '[']).unwrap_or(rest.len()));
-                    (name.to_owned(), after)
-                }
-            };
-            let members = value.as_object_mut().filter(|_| !name.is_empty());
-            let members =
-                members.ok_or_else(|| Error::new(format_args!("{path} does not lead through objects")))?;
-            (value, rest) =
-                (members.remove(&name).unwrap_or_default(), after.strip_prefix('.').unwrap_or(after));
-        }
-        let whole = || {
-            value.as_f64().filter(|number| number.fract() == 0.0 && number.abs() < 9e15).map(|it| it as i64)
-        };
-        let cell = match kind {
-            _ if value.is_null() => return Ok(None),
-            "text" => value.as_str().map(|text| Cell::Text(text.to_owned())),
-            "i64" => value.as_i64().or_else(whole).map(Cell::Number),
-            "f64" => value.as_f64().map(|number| Cell::Number(number.to_bits().cast_signed())),
-            "bool" => value.as_bool().map(|flag| Cell::Number(flag.into())),
-            _ => Some(Cell::Text(value.to_string())),
-        };
-        cell.map(Some).ok_or_else(|| Error::new(format_args!("{path} is {value}, but is declared as {kind}")))
+        cell_at(path, kind, json)
     }
 
     /// Adds the fields that have all properties of one kind.

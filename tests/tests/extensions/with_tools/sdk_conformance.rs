@@ -65,7 +65,9 @@ fn message_cases() -> Vec<Value> {
         cases.push(reads(name, json!({}), "missing"));
     }
     let number = |text: &str, want: &str| reads("number", json!({"properties": {"number": text}}), want);
-    for text in [0, -1, 1 << 31, -(1 << 32), MAX_INTEGER, -MAX_INTEGER, i64::MAX, i64::MIN].map(|n| n.to_string()) {
+    for text in
+        [0, -1, 1 << 31, -(1 << 32), MAX_INTEGER, -MAX_INTEGER, i64::MAX, i64::MIN].map(|n| n.to_string())
+    {
         cases.push(number(&text, &text));
     }
     cases.extend(["", "1.5", "high"].map(|text| number(text, "missing")));
@@ -131,7 +133,9 @@ fn check_paths(project: &Project) {
     let fails =
         |payload: Value| json!({"payload": payload, "properties": {"do": "accept"}, "expect": "fail"});
     let mut cases = vec![fails(json!({"a": {"text": 7}}))];
-    for (text, number, float, flag) in [(TEXT, i64::MIN + 1, -2.25, true), ("", 0, 0.0, false), ("a", MAX_INTEGER + 2, 0.5, true)] {
+    for (text, number, float, flag) in
+        [(TEXT, i64::MIN + 1, -2.25, true), ("", 0, 0.0, false), ("a", MAX_INTEGER + 2, 0.5, true)]
+    {
         let payload =
             json!({"a": {"text": text, "the number": number}, "float": float, "flag": flag, "value": 7});
         let wanted = [

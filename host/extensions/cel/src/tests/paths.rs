@@ -275,3 +275,25 @@ fn text_that_is_built_for_paths_counts_towards_the_budget() {
         super::assert_fails(read(256).map(|_| true), "more than 250000 steps");
     }
 }
+
+/// The test kits of the SDKs run the same file.
+#[test]
+fn shared_cases_have_their_results() {
+    let cases = include_str!("../../../../../tests/sdk/paths.tsv");
+    for line in cases.lines().filter(|line| !line.starts_with('#')) {
+        let [path, kind, payload, expected] = Vec::from_iter(line.split('\t')).try_into().unwrap();
+        let expected = match (kind, expected.strip_prefix('=')) {
+            ("text", Some(text)) => format!("={}", json!(text)),
+            ("f64", Some(number)) => format!("={:?}", number.parse::<f64>().unwrap()),
+            _ => expected.to_owned(),
+        };
+        let result =
+            match PayloadPath::new(path, kind).map(|_| declared(path, kind, payload.as_bytes(), None)) {
+                Ok(Ok(Some(value))) => format!("={value}"),
+                Ok(Ok(None)) => "missing".to_owned(),
+                Ok(Err(())) => "fail".to_owned(),
+                Err(_) => "invalid".to_owned(),
+            };
+        assert_eq!(result, expected, "{line}");
+    }
+}
