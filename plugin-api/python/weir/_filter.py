@@ -93,11 +93,14 @@ def _slots(group: str, names: Iterable[str]) -> list[Slot]:
     for name in names:
         if group == "fields" and name not in known:
             raise ValueError(f"unknown field {name!r}; expected one of {', '.join(known)}")
-        is_optional = isinstance(name, _OptionalPath)
-        if is_optional and group not in PATH_TYPES:
-            raise ValueError(f"{name!r} is in {group}, but only a payload path can be optional")
+        if isinstance(name, _OptionalPath):
+            if group not in PATH_TYPES:
+                raise ValueError(f"{name!r} is in {group}, but only a payload path can be optional")
+            # A dict finds a plain string faster.
+            slots.append(Slot(group, str(name), is_optional=True))
+            continue
         parts = SCHEMA_FIELDS if (group, name) == ("fields", "schema") else (name,)
-        slots += [Slot(group, part, is_optional) for part in parts]
+        slots += [Slot(group, part) for part in parts]
     return slots
 
 
