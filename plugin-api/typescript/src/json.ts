@@ -8,9 +8,16 @@ const BIGINT = "\u0000bigint";
 
 const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g;
 
+function hasLargeNumber(value: unknown): boolean {
+  if (typeof value === "number") return Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  return typeof value === "object" && value !== null && Object.values(value).some(hasLargeNumber);
+}
+
 /** Like `JSON.parse`, but an integer that a number would round becomes a `bigint`. */
 export function parseExact(text: string): unknown {
-  if (!/\d{16}/.test(text)) return JSON.parse(text);
+  const parsed: unknown = JSON.parse(text);
+  // Long digits are often a time or part of a string, and marking them is slow.
+  if (!/\d{16}/.test(text) || !hasLargeNumber(parsed)) return parsed;
   const marked = text.replace(STRING_OR_NUMBER, (token) =>
     /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token))
       ? JSON.stringify({ [BIGINT]: token })

@@ -77,11 +77,13 @@ export interface Slot {
 
 export type Properties = Readonly<Record<string, string>>;
 
-/** The values of one field, by row. An integer is a `bigint` only if a number would round it. */
+/** The values of one field, by row. An integer that a number would round is `null`, which is cheap to test for. */
 export interface Column {
   (row: number): unknown;
   /** Turns a cell of bytes into a string, if the host has found that all are ASCII. */
   toText?: (cell: Uint8Array) => string;
+  /** Returns the integer whose cell is `null`. */
+  exact?: (row: number) => bigint | undefined;
 }
 
 /** The schema that a message was written with. */
@@ -98,10 +100,12 @@ export type Message = Omit<Cursor, "row" | "failedRead" | "setColumn">;
 
 const utf8 = new TextDecoder("utf-8", { fatal: true });
 
-type Integer = number | bigint | undefined;
+type Integer = number | null | undefined;
 
-function toBigInt(cell: unknown): bigint | undefined {
-  return cell === undefined ? undefined : BigInt(cell as number | bigint);
+function bigIntAt(column: Column, row: number): bigint | undefined {
+  const cell = column(row) as Integer;
+  if (cell === null) return column.exact?.(row);
+  return cell === undefined ? undefined : BigInt(cell);
 }
 
 function noColumns(): Record<string, Column | undefined> {
@@ -153,12 +157,12 @@ export class Cursor {
   payloadNumber(path: string): number | undefined {
     const column = this.#payloadNumbers[path] ?? this.undeclared("payloadNumbers", path);
     const value = column(this.row) as Integer;
-    return typeof value === "bigint" ? this.tooLarge("payloadBigInt", path) : value;
+    return value === null ? this.tooLarge("payloadBigInt", path) : value;
   }
 
   /** Returns an integer of the payload with all its 64 bits, or `undefined`. Declare it in `payloadNumbers`. */
   payloadBigInt(path: string): bigint | undefined {
-    return toBigInt((this.#payloadNumbers[path] ?? this.undeclared("payloadNumbers", path))(this.row));
+    return bigIntAt(this.#payloadNumbers[path] ?? this.undeclared("payloadNumbers", path), this.row);
   }
 
   /** Returns any number of the payload, or `undefined`. */
@@ -187,17 +191,17 @@ export class Cursor {
   /** Returns a property that is a 64-bit decimal integer, or `undefined`. Beyond 2^53, the message fails. */
   number(name: string): number | undefined {
     const value = (this.#numbers[name] ?? this.undeclared("numbers", name))(this.row) as Integer;
-    return typeof value === "bigint" ? this.tooLarge("propertyBigInt", name) : value;
+    return value === null ? this.tooLarge("propertyBigInt", name) : value;
   }
 
   /** Like {@link number}, with all 64 bits. Declare the property in `numbers`. */
   propertyBigInt(name: string): bigint | undefined {
-    return toBigInt((this.#numbers[name] ?? this.undeclared("numbers", name))(this.row));
+    return bigIntAt(this.#numbers[name] ?? this.undeclared("numbers", name), this.row);
   }
 
   /** Returns a field such as `sequenceId` with all its 64 bits. Its getter fails the message beyond 2^53. */
   fieldBigInt(name: IntegerField): bigint | undefined {
-    return toBigInt(this.field(name));
+    return bigIntAt(this.#fields[name] ?? this.undeclared("fields", name), this.row);
   }
 
   /** Returns a property of the subscription, or `undefined` if it is not set. */
@@ -357,7 +361,7 @@ export class Cursor {
 
   private integer(name: string): number | undefined {
     const value = (this.#fields[name] ?? this.undeclared("fields", name))(this.row) as Integer;
-    return typeof value === "bigint" ? this.tooLarge("fieldBigInt", name) : value;
+    return value === null ? this.tooLarge("fieldBigInt", name) : value;
   }
 
   private tooLarge(method: string, name: string): never {

@@ -48,7 +48,8 @@ export function evaluate<Config>(
   const message = new Cursor(() => toBytes(values.payload));
   for (const slot of instance.slots) {
     const value = cell(slot, values);
-    message.setColumn(slot, () => value);
+    const isLarge = typeof value === "bigint";
+    message.setColumn(slot, isLarge ? Object.assign(() => null, { exact: () => value }) : () => value);
   }
   const result = instance.evaluate(message, instance.config);
   if (message.failedRead) throw message.failedRead;

@@ -11,7 +11,6 @@ const NUMBER = 3;
 const CONSTANT = 1;
 const ALL_PRESENT = 2;
 const ASCII = 4;
-const UNSAFE = 2 ** 53;
 
 /** Returns the number of messages, and the columns by slot. A field that no message has may lack a column. */
 export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: number; columns: Column[] } {
@@ -31,12 +30,14 @@ export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: numbe
     const cells = flags & CONSTANT ? 1 : rows;
     const slot = view.getUint16(at, true);
     let column: Column;
+    let exact: Column["exact"];
     if (type === NUMBER && slots[slot]?.group === "payloadFloats") {
       const values = new Float64Array(buffer, dataAt, cells);
       column = (row) => values[row];
     } else if (type === NUMBER) {
       const values = new BigInt64Array(buffer, dataAt, cells);
       column = slots[slot]?.group === "payloadBools" ? (row) => Boolean(values[row]) : integers(values);
+      exact = (row) => values[flags & CONSTANT ? 0 : row];
     } else {
       const offsets = new Uint32Array(buffer, view.getUint32(at + 8, true), cells + 1);
       const data = new Uint8Array(buffer, dataAt, offsets[cells]);
@@ -46,6 +47,7 @@ export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: numbe
     if (flags & CONSTANT) column = constant(column(0));
     if (!(flags & ALL_PRESENT)) column = sparse(column, new Uint8Array(buffer, view.getUint32(at + 4, true)));
     if (flags & ASCII) column.toText = toBinary;
+    if (exact) column.exact = exact;
     columns[slot] = column;
   }
   return { rows, columns };
@@ -53,11 +55,13 @@ export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: numbe
 
 function integers(values: BigInt64Array): Column {
   const halves = new Uint32Array(values.buffer, values.byteOffset, 2 * values.length);
+  const upperHalves = halves.subarray(1);
   return (row) => {
     // Most integers have no upper half, and then need no call, which is expensive in QuickJS.
-    if (!halves[2 * row + 1]) return halves[2 * row];
+    const at = row + row;
+    if (!upperHalves[at]) return halves[at];
     const number = Number(values[row]);
-    return number < UNSAFE && number > -UNSAFE ? number : values[row];
+    return Number.isSafeInteger(number) ? number : null;
   };
 }
 
