@@ -30,13 +30,14 @@ export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: numbe
     const cells = flags & CONSTANT ? 1 : rows;
     const slot = view.getUint16(at, true);
     let column: Column;
+    let exact: Column["exact"];
     if (type === NUMBER && slots[slot]?.group === "payloadFloats") {
       const values = new Float64Array(buffer, dataAt, cells);
       column = (row) => values[row];
     } else if (type === NUMBER) {
       const values = new BigInt64Array(buffer, dataAt, cells);
-      const isBool = slots[slot]?.group === "payloadBools";
-      column = isBool ? (row) => Boolean(values[row]) : (row) => Number(values[row]);
+      column = slots[slot]?.group === "payloadBools" ? (row) => Boolean(values[row]) : integers(values);
+      exact = (row) => values[flags & CONSTANT ? 0 : row];
     } else {
       const offsets = new Uint32Array(buffer, view.getUint32(at + 8, true), cells + 1);
       const data = new Uint8Array(buffer, dataAt, offsets[cells]);
@@ -46,9 +47,22 @@ export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: numbe
     if (flags & CONSTANT) column = constant(column(0));
     if (!(flags & ALL_PRESENT)) column = sparse(column, new Uint8Array(buffer, view.getUint32(at + 4, true)));
     if (flags & ASCII) column.toText = toBinary;
+    if (exact) column.exact = exact;
     columns[slot] = column;
   }
   return { rows, columns };
+}
+
+function integers(values: BigInt64Array): Column {
+  const halves = new Uint32Array(values.buffer, values.byteOffset, 2 * values.length);
+  const upperHalves = halves.subarray(1);
+  return (row) => {
+    // Most integers have no upper half, and then need no call, which is expensive in QuickJS.
+    const at = row + row;
+    if (!upperHalves[at]) return halves[at];
+    const number = Number(values[row]);
+    return Number.isSafeInteger(number) ? number : null;
+  };
 }
 
 function texts(data: Uint8Array, offsets: Uint32Array, flags: number): Column {
