@@ -45,9 +45,9 @@ def add_arguments(parser):
     )
 
 
-def until(description, probe, is_done=bool):
+def until(description, probe, is_done=bool, seconds=TIMEOUT_SECONDS):
     """Polls `probe` until its result satisfies `is_done`. Errors are retried."""
-    deadline, interval = time.monotonic() + TIMEOUT_SECONDS, 0.05
+    deadline, interval = time.monotonic() + seconds, 0.05
     while True:
         try:
             if is_done(last := probe()):

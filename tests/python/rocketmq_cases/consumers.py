@@ -7,7 +7,7 @@ from collections import Counter
 from servers import until
 
 from .messages import CONTRARY, OBEDIENT, Fate
-from .processes import BROKERS
+from .processes import BROKERS, START_TIMEOUT_SECONDS
 
 KINDS = ("push", "orderly", "broadcast", "lite", "pop", "orderly-pop")
 # 4.9.8 uploads its class. 5.1.4 only names it in heartbeats, and 5.4.0 also sends one when it reconnects.
@@ -86,7 +86,7 @@ class Consumer:
         fields |= {"type": self.selector.type, "expression": self.selector.expression}
         fields |= {"source": f"weir:class={self.selector.expression}", "max_retries": self.stage.scenario.max_retries}
         # On a busy machine, a request can miss one of the client's fixed timeouts.
-        until("the consumer to start", lambda: self.request("start", **fields) is None)
+        until("the consumer to start", lambda: self.request("start", **fields) is None, seconds=START_TIMEOUT_SECONDS)
         self.is_running = True
 
     def stop(self):

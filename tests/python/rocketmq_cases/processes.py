@@ -38,7 +38,7 @@ NEWEST_CLIENT = "5.4.0"
 BROKERS = ("broker-2", "broker-10")
 # Below the ports of the other tests, and those of outgoing connections.
 PORT_BLOCKS = range(2000, 6600, 20)
-# A server starts on one thread, which competes with hundreds.
+# A server, or a driver's first consumer, loads its classes on one thread, which competes with hundreds.
 START_TIMEOUT_SECONDS = 4 * TIMEOUT_SECONDS
 JAVA = [*JVM, "-Xms128m", "-Xmx1g"]
 JAVA += [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("java.nio", "sun.nio.ch", "jdk.internal.ref")]
@@ -270,7 +270,7 @@ class Driver:
             replies = self.replies[tag] = queue.SimpleQueue()
             print(json.dumps({"tag": tag, "verb": verb, **fields}), file=self.process.stdin, flush=True)
         try:
-            reply = replies.get(timeout=TIMEOUT_SECONDS)
+            reply = replies.get(timeout=START_TIMEOUT_SECONDS if verb == "start" else TIMEOUT_SECONDS)
         except queue.Empty:
             raise StepError(f"{verb}: the client does not return") from None
         if "error" in reply:
