@@ -332,9 +332,9 @@ mod full {
     #[test]
     fn java_templates_work() {
         let project = check_filter("java");
-        // A path needs only its own column.
+        // A path needs only its own column. The mark of required paths has none.
         let component = String::from_utf8_lossy(&fs::read(project.artifact("wasm")).unwrap()).into_owned();
-        assert!(!component.contains(r#"{"field":"#));
+        assert!(!component.replace(r#"{"field":"required payload paths"#, "").contains(r#"{"field":"#));
         check_lister("java");
     }
 
