@@ -513,6 +513,8 @@ pub(super) fn binding(topic: &str, class: &str, on_failure: OnFailure) -> Bindin
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::Rest,
     }

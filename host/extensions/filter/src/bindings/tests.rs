@@ -3,6 +3,7 @@ use weir_registry::Builtin;
 use weir_types::{CallFailure, MessageFilter, Messages, Verdict};
 
 use super::*;
+use crate::binding::MAX_FILTERS;
 use crate::binding::{FilterRef, MAX_PATTERN_BYTES, OnFailure};
 
 struct AcceptAll;
@@ -44,6 +45,8 @@ fn binding(target: Target, subscription: Option<&str>, name: &str) -> Binding {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::Rest,
     }
@@ -300,6 +303,8 @@ fn binding_serde_round_trip() {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::File,
     };

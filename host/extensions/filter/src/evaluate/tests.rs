@@ -121,6 +121,8 @@ fn fixture(policy: OnFailure, filters: usize, capacity: usize) -> Fixture {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::Rest,
     };

@@ -115,6 +115,8 @@ impl Fixture {
             all_consumers: false,
             required: None,
             except_roles: Vec::new(),
+            copies_in: Vec::new(),
+            no_copies_in: Vec::new(),
             sees: None,
             origin: Origin::Rest,
         };
@@ -270,6 +272,8 @@ fn candidate_uses_the_configuration_it_would_have_when_active() {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::Rest,
     };

@@ -45,6 +45,8 @@ fn blocking_chain_on(topic: &str) -> (Sender<()>, Pinned) {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::Rest,
     };

@@ -28,7 +28,7 @@ fn view_waits_for_the_upgrade_and_raises_the_format_while_it_is_bound() {
     let view = Binding { required: None, subscription: Some("s".to_owned()), ..redaction("t", "remove") };
     let format = || {
         let stored = std::fs::read(store.path(&object_name(a.generation().unwrap()))).unwrap();
-        serde_json::from_slice::<serde_json::Value>(&stored).unwrap()["format"].clone()
+        serde_json::from_slice::<Value>(&stored).unwrap()["format"].clone()
     };
     b.report_as(&store, LEVEL - 1);
     let refusal = a.put(view.clone()).unwrap_err().to_string();

@@ -22,7 +22,7 @@ impl Instance {
     }
 
     /// Reports, and then makes the report that of a release with this level.
-    fn report_as(&self, store: &Store, level: u32) {
+    pub(super) fn report_as(&self, store: &Store, level: u32) {
         self.state.0.report().unwrap();
         let path = store.path(&format!("instances/{}.json", self.state.instance().name));
         let mut report: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();

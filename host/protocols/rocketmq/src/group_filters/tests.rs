@@ -193,6 +193,8 @@ fn group_without_upload_uses_installed_class_or_binding() {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::Rest,
     };
@@ -293,6 +295,8 @@ fn binding_for_all_consumers_follows_their_own_filter() {
             all_consumers,
             required: None,
             except_roles: Default::default(),
+            copies_in: Vec::new(),
+            no_copies_in: Vec::new(),
             sees: None,
             origin: Origin::Rest,
         };

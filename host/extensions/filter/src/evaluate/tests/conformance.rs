@@ -95,6 +95,8 @@ fn batch_outcomes(
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::Rest,
     };

@@ -77,6 +77,8 @@ fn bind(bindings: &Bindings, topic: &TopicName) {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::Rest,
     };

@@ -90,6 +90,8 @@ fn two_chains(control: &Arc<FilterControl>, per_message: Duration) -> [BoundChai
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        copies_in: Vec::new(),
+        no_copies_in: Vec::new(),
         sees: None,
         origin: Origin::Rest,
     };

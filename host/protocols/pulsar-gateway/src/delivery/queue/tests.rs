@@ -90,6 +90,8 @@ impl Pipeline {
             all_consumers: false,
             required: None,
             except_roles: Vec::new(),
+            copies_in: Vec::new(),
+            no_copies_in: Vec::new(),
             sees: None,
             origin: Origin::Rest,
         };
