@@ -255,8 +255,8 @@ impl Binding {
                  withhold, pause or discard"
             ),
             (_, None) => format!(
-                "{class} is a transform; add --required NAME to hide fields in every subscription, or --subscription NAME to \
-                 change only what that subscription receives"
+                "{class} is a transform; to hide fields, use a required binding (--required NAME), or to change only what one \
+                 subscription receives, name that (--subscription NAME)"
             ),
         })
     }

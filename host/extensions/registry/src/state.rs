@@ -205,8 +205,11 @@ impl State {
     /// Returns the kind that a new version of a class must have. A filter must not take the place of a transform,
     /// because messages would then pass unchanged.
     pub(crate) fn kind_to_replace(&self, new: &Version) -> Option<Kind> {
-        let is_first_filter = self.kind_of_step(new.class()).is_none() && new.implements(Kind::Filter);
-        self.used_as(new.class()).filter(|kind| *kind != Kind::Transform || !is_first_filter)
+        let is_first = self.kind_of_step(new.class()).is_none();
+        match self.used_as(new.class())? {
+            Kind::Transform if is_first && !new.implements(Kind::Transform) => Some(Kind::Filter),
+            kind => Some(kind),
+        }
     }
 
     /// Returns whether anything relies on the configuration of a class.

@@ -121,8 +121,10 @@ fn advice_is_no_objection() {
 #[test]
 fn renamed_or_stricter_required_binding_is_no_objection() {
     let rules = |config: Value| required(json!({ "class": "weir.Redact", "config": config }));
-    let (email, phone) =
-        (json!({ "path": "email", "action": "remove" }), json!({ "path": "phone", "action": "remove" }));
+    let (email, phone) = (
+        json!({ "path": "email", "action": "remove" }),
+        json!({ "path": "phone", "action": "remove", "optional": true }),
+    );
     let pii = rules(json!({ "fields": [email] }));
     let renamed = vec![
         Change::remove(binding(&pii).id()),

@@ -22,8 +22,8 @@ pub enum Holding {
 
 /// Returns the two commands that end [`Holding::Unknown`] for a required binding and a base topic.
 pub fn ways_to_state_copies(binding: &str, topic: &TopicName) -> String {
-    // A hyphen needs no escape outside brackets.
-    let pattern = literal(topic.without_domain()).replace(r"\-", "-");
+    // A shell command is easier to read without backslashes.
+    let pattern = literal(topic.without_domain()).replace(r"\-", "-").replace(r"\.", "[.]");
     let [has_copies, has_none] = ["--copies-in", "--no-copies-in"].map(|option| {
         ShellCommand::new("weir filter bind").option("--required", binding).option(option, &pattern)
     });

@@ -3,8 +3,7 @@ use weir_registry::Builtin;
 use weir_types::{CallFailure, MessageFilter, Messages, Verdict};
 
 use super::*;
-use crate::binding::MAX_FILTERS;
-use crate::binding::{FilterRef, MAX_PATTERN_BYTES, OnFailure};
+use crate::binding::{FilterRef, MAX_FILTERS, MAX_PATTERN_BYTES, OnFailure};
 
 struct AcceptAll;
 

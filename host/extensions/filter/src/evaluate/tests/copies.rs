@@ -105,8 +105,8 @@ fn failure_on_an_unknown_topic_gives_both_commands() {
     for part in [
         "weir.Copies",
         "names public/default/orders, whose required binding pii would change it",
-        r"`weir filter bind --required pii --copies-in 'public/default/dead-letters\.v2'`",
-        r"`weir filter bind --required pii --no-copies-in 'public/default/dead-letters\.v2'`",
+        "`weir filter bind --required pii --copies-in 'public/default/dead-letters[.]v2'`",
+        "`weir filter bind --required pii --no-copies-in 'public/default/dead-letters[.]v2'`",
     ] {
         assert!(failure.to_string().contains(part), "{failure}");
     }

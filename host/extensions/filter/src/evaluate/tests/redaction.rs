@@ -245,7 +245,7 @@ fn view_changes_only_its_own_subscription_and_follows_the_required_bindings() {
 #[test]
 fn transform_needs_a_subscription_whose_failures_are_not_delivered() {
     for (binding, reason) in [
-        (with(view(), "subscription", Value::Null), "add --required NAME to hide fields"),
+        (with(view(), "subscription", Value::Null), "use a required binding (--required NAME)"),
         (with(view(), "on-failure", "deliver"), "cannot be deliver"),
         (with(view(), "copies-in", json!(["a/b/c"])), "only a required binding"),
     ] {
