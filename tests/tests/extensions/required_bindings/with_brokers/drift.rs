@@ -19,7 +19,11 @@ fn any_gateway_reports_a_filter_and_a_rule_that_stop_matching() {
     let (cluster, state) = (PulsarCluster::shared(), tempfile::tempdir().unwrap());
     let [serving, other] =
         [(); 2].map(|()| cluster.gateway().set(&setting("gateway.state", state.path())).start());
-    let topic = format!("persistent://{}/orders", cluster.create_namespace("drift"));
+    let namespace = cluster.create_namespace("drift");
+    // The advised time is in whole seconds, and so can precede the topic's first message.
+    let retention = json!({ "retentionTimeInMinutes": 60, "retentionSizeInMB": -1 });
+    let _ = cluster.call("POST", &format!("/admin/v2/namespaces/{namespace}/retention"), &retention).ok();
+    let topic = format!("persistent://{namespace}/orders");
     let bind = |name, expression: &str| {
         other.bind(&topic, name, "weir.Cel", &json!({ "expression": expression }), "withhold");
     };
