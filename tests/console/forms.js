@@ -51,8 +51,10 @@ export async function useForms(namespace, suffix = "") {
       await follow("Tables");
       await page.goBack();
       await field("Class").selectOption("weir.Redact");
+      await field("Subscription").fill("");
       await button("Run preview").click();
       await see("enter a name under Required binding", region("Preview"));
+      await field("Subscription").fill("depot");
       await field("Class").selectOption("weir.Cel");
       assert.equal(await field("expression").inputValue(), "key ==");
       await button("Add filter").click();

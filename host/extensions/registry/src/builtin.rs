@@ -91,7 +91,7 @@ impl ConfiguredExtension {
         let step =
             Builtin::filter(class, Vec::new(), |_| Err(error("the host performs this step".to_owned())));
         let version = Version::new(Arc::new(step), "", None).expect("it has a kind and the default schema");
-        version.configured_or_empty(None).ok().expect("it takes any configuration")
+        version.configured_or_empty(None).expect("it takes any configuration")
     }
 }
 
