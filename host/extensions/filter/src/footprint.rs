@@ -176,10 +176,9 @@ fn describe(filter: &Link, part: &str, redaction: &Link) -> Reason {
 }
 
 /// Returns why a reject may be wrong, if the filter `reads` the top-level field of an allowed path that is hidden.
-pub(crate) fn misread(path: &str, reads: &[PayloadRead]) -> Option<String> {
-    let field = path.split(['.', '[']).next().unwrap_or_default().to_lowercase();
+pub(crate) fn misread((field, path): &(String, String), reads: &[PayloadRead]) -> Option<String> {
     let is_read = |read: &PayloadRead| match read.path.first() {
-        Some(Some(name)) if !field.is_empty() => name.to_lowercase() == field,
+        Some(Some(name)) if !field.is_empty() => name.to_lowercase() == *field,
         _ => true,
     };
     reads.iter().any(is_read).then(|| {

@@ -121,9 +121,12 @@ impl Redact {
             .payload
             .paths()
             .zip(&of_paths[Mark::NoLeaf.index(0, self.rules.payload.paths().len())..]);
-        rewrite
-            .hidden_paths
-            .extend(paths.filter(|(_, is_hidden)| **is_hidden).map(|(path, _)| path.to_owned()));
+        for (path, _) in paths.filter(|(_, is_hidden)| **is_hidden) {
+            let field = path.split(['.', '[']).next().unwrap_or_default().to_lowercase();
+            let others = format.other_names().iter().filter(|[name, _]| name.to_lowercase() == field);
+            let names = others.map(|[_, other]| other.to_lowercase()).chain([field.clone()]);
+            rewrite.hidden_paths.extend(names.map(|name| (name, path.to_owned())));
+        }
         rewrite.payload = (redacted != *payload).then(|| redacted.into());
         Ok((rewrite, true))
     }

@@ -48,7 +48,8 @@ pub struct Rewrite {
     /// Properties to set, or with `None` to remove. The last one with a name counts.
     pub properties: Vec<(String, Option<String>)>,
     /// The allowed paths that are hidden nevertheless, because the message has a record or a list there.
-    pub hidden_paths: Vec<String>,
+    /// Each is listed once for each name of its top-level field, which comes first and is in lower case.
+    pub hidden_paths: Vec<(String, String)>,
 }
 
 impl Rewrite {

@@ -165,6 +165,32 @@ fn alias_never_reads_a_field_that_is_hidden_under_another_name() {
 }
 
 #[test]
+fn filter_does_not_reject_a_message_for_a_record_that_an_allow_list_has_hidden() {
+    let home = json!({ "type": "record", "name": "Home", "fields": [{ "name": "zip", "type": "int" }] });
+    let fields = json!([{ "name": "id", "type": "int" }, { "name": "home", "aliases": ["addr"], "type": ["null", home] }]);
+    let data = json!({ "type": "record", "name": "R", "fields": fields }).to_string();
+    let config = json!({ "allow": ["id", "home", "addr"] });
+    let required = with(pii(), "filters", json!([{ "class": "weir.Redact", "config": config }]));
+    for (kind, with_home, without) in [
+        (SchemaKind::Json, r#"{"id":1,"home":{"zip":2}}"#, r#"{"id":1,"home":null}"#),
+        (SchemaKind::Avro, "\x02\x02\x04", "\x02\x00"),
+    ] {
+        let schema = Some(Arc::new(Schema { kind, data: data.clone().into(), ..Schema::default() }));
+        let format =
+            Format::new(FormatSpec { writer: schema.clone(), latest: schema, ..FormatSpec::default() });
+        for (expression, expected) in [
+            ("payload.?home.orValue(null) != null", ["withhold", "reject"]),
+            ("payload.?addr.orValue(null) != null", ["withhold", "reject"]),
+            ("payload.id == 2", ["reject", "reject"]),
+        ] {
+            let chain = chain(&table(&[required.clone(), bound(expression)]), "orders").unwrap();
+            let outcomes = deliver(&chain, Some(&format), &[(with_home, ""), (without, "")]);
+            assert_eq!(outcomes, expected, "{expression} in {kind}");
+        }
+    }
+}
+
+#[test]
 fn paths_that_the_latest_schema_lacks_are_found_without_a_message() {
     let line = json!({ "type": "record", "name": "Line", "fields": [{ "name": "sku", "type": "string" }] });
     let gift = json!({ "type": "record", "name": "Gift", "fields": [{ "name": "note", "type": "string" }] });

@@ -244,7 +244,8 @@ impl<'a> Input<'a, '_> {
                 let index = usize::try_from(self.long()?).unwrap_or(usize::MAX);
                 let found = declared.branches().nth(index).zip(branches.get(index));
                 let (branch, &inner) = found.ok_or("the index of a union branch is out of range")?;
-                if let Edit::Hide(_) = plan.edits[inner].0 {
+                if let (Edit::Hide(_), rules) = &plan.edits[inner] {
+                    edits.mark(rules);
                     return self.skip(branch, depth).map(|()| output.extend_from_slice(hidden));
                 }
                 copy(self, output);
