@@ -34,8 +34,9 @@ fn subscription_is_deleted_only_if_no_instance_has_hidden_its_topic() {
         home.install_plugin("catalogue.so", &artifacts::read("catalogue-lister", Form::Native));
         home.set("gateway.pulsar-properties-refresh=1s").start()
     });
-    let [a, b] = ["a", "b"].map(|local| format!("persistent://{namespace}/{local}"));
-    for topic in [&a, &b] {
+    // Only the properties of `c` change, because a topic is not surely hidden for a while after that.
+    let [a, b, c] = ["a", "b", "c"].map(|local| format!("persistent://{namespace}/{local}"));
+    for topic in [&a, &b, &c] {
         let _ = cluster.call("PUT", &topic_path(topic), &json!({ "team": "green" })).ok();
         cluster.move_topic(topic, 0);
     }
@@ -63,13 +64,13 @@ fn subscription_is_deleted_only_if_no_instance_has_hidden_its_topic() {
     };
 
     let set_team = |team: &str, listed: &[&String]| {
-        let _ = cluster.call("PUT", &format!("{}/properties", topic_path(&b)), &json!({ "team": team })).ok();
+        let _ = cluster.call("PUT", &format!("{}/properties", topic_path(&c)), &json!({ "team": team })).ok();
         expect_listing(listed);
     };
-    expect_listing(&[&a, &b]);
-    assert!(is_kept(&b, "property", &|| {
-        set_team("red", &[&a]);
-        set_team("green", &[&a, &b]);
+    expect_listing(&[&a, &b, &c]);
+    assert!(is_kept(&c, "property", &|| {
+        set_team("red", &[&a, &b]);
+        set_team("green", &[&a, &b, &c]);
     }));
     assert!(!is_kept(&a, "deliberate", &|| ()));
 
