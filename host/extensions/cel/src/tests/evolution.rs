@@ -47,10 +47,6 @@ fn path_follows_the_aliases_of_the_latest_schema() {
     for (kind, written, read) in
         ["AVRO", "JSON"].into_iter().flat_map(|kind| (0..9).map(move |n| (kind, n / 3, n % 3)))
     {
-        // As for its consumers, older JSON does not have the new name.
-        if kind == "JSON" && read == 2 && written < 2 {
-            continue;
-        }
         let (writer, message) = version(written);
         let (format, payload) = (evolved(kind, &writer, &version(2).0), encode(kind, &writer, &message));
         let named = |text: &str| text.replace('@', &read.to_string());
@@ -96,7 +92,10 @@ fn field_takes_precedence_over_an_alias_and_a_new_field_has_its_default() {
     let of = |fields: &[Value]| json!({ "type": "record", "name": "R", "fields": fields });
     let (swapped, renamed) = (of(&[field("a", "b"), field("b", "a")]), of(&[field("a", "b")]));
     let (both, other) = (record(&[("a", json!("int")), ("b", json!("int"))]), record(&[("c", json!("int"))]));
+    let (split, only_b) = (of(&[field("a", "b"), field("b", "c")]), record(&[("b", json!("int"))]));
     for (writer, latest, message, expected) in [
+        (&only_b, &renamed, r#"{"b":2}"#, "payload.a == 2 && payload.b == 2"),
+        (&only_b, &split, r#"{"b":2}"#, "payload.a == 9 && payload.b == 2"),
         (&swapped, &swapped, r#"{"a":1,"b":2}"#, "payload.a == 1 && payload.b == 2"),
         (&both, &renamed, r#"{"a":1,"b":2}"#, "payload.a == 1 && payload.b == 2"),
         (&other, &renamed, r#"{"c":1}"#, "payload.a == 9 && payload.b == 9"),

@@ -8,7 +8,8 @@ use super::hints::Type;
 use super::{Selection, Value};
 use crate::avro::Field;
 
-/// For each alias of a record that is not also the name of a field, the name of the member that it stands for.
+/// For each alias of a record that is not also the name of a field, the name of the member that it stands for. In older JSON,
+/// the new name of a field is an alias too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aliases(Arc<BTreeMap<String, String>>);
 
@@ -58,12 +59,20 @@ impl<'a> Type<'a> {
         self.aliases()?.member(name)?;
         self.field(name).filter(|_| !writer.is_some_and(|writer| writer.has_field(name)))
     }
-}
 
-/// Returns the name under which JSON of the writer's record has a field of the latest.
-pub(super) fn written_name<'a>(field: &'a Field, writer: Option<Type<'_>>) -> &'a str {
-    let mut names = std::iter::once(&field.name).chain(&field.aliases);
-    names.find(|name| writer.is_none_or(|writer| writer.has_field(name))).unwrap_or(&field.name)
+    /// Returns the other name under which JSON of the writer's record has a field of this record of the latest schema. `name`
+    /// is that field's name or alias.
+    pub(super) fn written_name(self, name: &str, writer: Option<Type<'_>>) -> Option<&'a str> {
+        let aliases = self.aliases()?;
+        if writer.is_some_and(|writer| writer.has_field(name)) {
+            return None;
+        }
+        let field = self.field(name)?;
+        let former = field.aliases.iter().filter(|alias| aliases.member(alias) == Some(&field.name));
+        let mut names = std::iter::once(&field.name).chain(former);
+        let written = names.find(|name| writer.is_none_or(|writer| writer.has_field(name)));
+        Some(written.unwrap_or(&field.name).as_str()).filter(|written| *written != name)
+    }
 }
 
 /// The selected names that are aliases, each as the member that it stands for and its index in the selection.
@@ -71,17 +80,16 @@ pub(super) fn written_name<'a>(field: &'a Field, writer: Option<Type<'_>>) -> &'
 pub(super) struct SelectedAliases<'a>(pub(super) Vec<(&'a str, usize)>);
 
 impl<'a> SelectedAliases<'a> {
-    /// `member` gives the name by which the decoder knows a field.
+    /// `member` gives the other name by which the decoder knows a selected field of the latest record.
     #[inline]
     pub(super) fn new(
-        (writer, latest): (Option<Type<'a>>, Option<Type<'a>>),
+        latest: Option<Type<'a>>,
         wanted: &[(String, Selection)],
-        member: impl Fn(&'a Field) -> &'a str,
+        member: impl Fn(Type<'a>, &str) -> Option<&'a str>,
     ) -> Self {
         let Some(latest) = latest.filter(|it| it.aliases().is_some()) else { return Self::default() };
-        let fields = wanted.iter().map(|(name, _)| latest.renamed_field(name, writer));
-        let mut found =
-            Vec::from_iter(fields.zip(0..).filter_map(|(field, index)| Some((member(field?), index))));
+        let members = wanted.iter().map(|(name, _)| member(latest, name));
+        let mut found = Vec::from_iter(members.zip(0..).filter_map(|(member, index)| Some((member?, index))));
         found.sort_unstable();
         Self(found)
     }

@@ -188,8 +188,9 @@ impl<'a> Input<'a, '_> {
     ) -> Decoded<Value<'a>> {
         self.budget.charge(wanted.len())?;
         let mut values = vec![None; wanted.len()];
-        let types = (Some(writer), self.latest(writer, reader));
-        let aliases = SelectedAliases::new(types, wanted, |field| &field.name);
+        let aliases = SelectedAliases::new(self.latest(writer, reader), wanted, |latest, name| {
+            Some(&latest.renamed_field(name, Some(writer))?.name)
+        });
         for field in writer.fields() {
             if self.lacks(field, depth) {
                 reader = Some(writer);

@@ -17,7 +17,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
 use self::scanner::Scanner;
-use super::aliases::{SelectedAliases, written_name};
+use super::aliases::SelectedAliases;
 use super::budget::FIELDS_PER_STEP;
 use super::hints::{Definition, Meaning, Type};
 use super::{
@@ -120,9 +120,8 @@ impl<'a> Input<'a, '_> {
     ) -> Decoded<Value<'a>> {
         self.budget.charge(wanted.len())?;
         let mut values = vec![None; wanted.len()];
-        let aliases = SelectedAliases::new((hint.writer, hint.reader), wanted, |field| {
-            written_name(field, hint.writer)
-        });
+        let aliases =
+            SelectedAliases::new(hint.reader, wanted, |latest, name| latest.written_name(name, hint.writer));
         // A member with the alias itself as its name takes precedence, and may come later.
         let mut starts = vec![None; aliases.0.len()];
         let mut has_more = self.scanner.open(b'}');
@@ -182,9 +181,11 @@ impl<'a> Input<'a, '_> {
         }
         let mut pairs = Vec::new();
         for alias in aliases.names() {
-            let field = reader.renamed_field(alias, writer);
-            self.budget.charge(1 + field.map_or(0, |field| field.aliases.len()) / FIELDS_PER_STEP)?;
-            pairs.extend(field.map(|field| (alias, written_name(field, writer))));
+            let Some(field) = reader.field(alias) else { continue };
+            self.budget.charge(1 + 2 * field.aliases.len() / FIELDS_PER_STEP)?;
+            for name in [alias, &field.name] {
+                pairs.extend(reader.written_name(name, writer).map(|written| (name, written)));
+            }
         }
         Ok(Aliases::new(pairs.into_iter()))
     }
@@ -208,7 +209,8 @@ impl<'a> Input<'a, '_> {
         let Some(reader) = hint.reader else { return Ok(Value::Map(entries)) };
         self.budget.charge(reader.fields().len() / FIELDS_PER_STEP)?;
         let mut nulls = Vec::new();
-        for (field, is_present) in reader.fields().iter().zip(present_fields(reader, &entries)) {
+        let presence = present_fields(reader, aliases.as_ref(), &entries);
+        for (field, is_present) in reader.fields().iter().zip(presence) {
             if !is_present
                 && selection.keeps(&field.name)
                 && let Some(default) = reader.default_of(field, depth, self.budget)?
@@ -223,13 +225,20 @@ impl<'a> Input<'a, '_> {
     }
 }
 
-/// Returns for each field of a record whether an entry has its name. An alias does not count.
-fn present_fields(record: Type<'_>, entries: &[(Value<'_>, Value<'_>)]) -> Vec<bool> {
+/// Returns for each field of a record whether an entry has its name, or the one that it had in the message's schema.
+fn present_fields(
+    record: Type<'_>,
+    aliases: Option<&Aliases>,
+    entries: &[(Value<'_>, Value<'_>)],
+) -> Vec<bool> {
     let (fields, mut next) = (record.fields(), 0);
     let mut is_present = vec![false; fields.len()];
     for (key, _) in entries {
         let Value::Text(name) = key else { continue };
-        let has_name = |index: &usize| fields.get(*index).is_some_and(|field| field.name == *name);
+        let is_former = |new: &str| aliases.and_then(|it| it.member(new)) == Some(name);
+        let has_name = |index: &usize| {
+            fields.get(*index).is_some_and(|field| field.name == *name || is_former(&field.name))
+        };
         // Most producers keep the order of the schema.
         if let Some(index) = Some(next).filter(has_name).or_else(|| record.index_of(name).filter(has_name)) {
             is_present[index] = true;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::Format;
 use crate::avro::NodeType;
 use crate::decode::PayloadRead;
-use crate::decode::aliases::written_name;
 use crate::decode::codec::Codec;
 use crate::decode::hints::{Definition, Type};
 use crate::decode::json::declared::is_java;
@@ -95,16 +94,13 @@ fn members<'a>(
     let mut members = BTreeSet::new();
     let records = Vec::from_iter(written.iter().filter(|it| !it.fields().is_empty()).map(|it| Some(*it)));
     for parent in latest.iter().filter(|it| part(**it, Some(name)).is_some()) {
-        if parent.renamed_field(name, None).is_none() {
-            members.insert(Some(name));
-            continue;
-        }
         for writer in if records.is_empty() { &[None][..] } else { &records } {
-            members.insert(Some(match parent.renamed_field(name, *writer) {
-                Some(field) if is_json => written_name(field, *writer),
-                Some(field) => field.name.as_str(),
-                None => name,
-            }));
+            let other = if is_json {
+                parent.written_name(name, *writer)
+            } else {
+                parent.renamed_field(name, *writer).map(|field| field.name.as_str())
+            };
+            members.insert(other.or(Some(name)));
         }
     }
     if members.is_empty() { [Some(name)].into() } else { members }

@@ -29,7 +29,8 @@ fn has_record(value: &Value<'_>, selection: &Selection, path: &[Option<String>])
         (Value::Aliased(record, aliases), [Some(name), rest @ ..])
             if let Some(member) = aliases.member(name) =>
         {
-            has_record(record, selection, &[&[Some(member.to_owned())], rest].concat())
+            has_record(record, selection, path)
+                || has_record(record, selection, &[&[Some(member.to_owned())], rest].concat())
         }
         (Value::Aliased(record, _), _) => has_record(record, selection, path),
         (Value::Selected(values), [Some(name), rest @ ..]) => {
