@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use weir_tests::pulsar::{Connection, Fields, batch_entry, kind};
-use weir_tests::weir::Home;
+use weir_tests::weir::{Home, Weir};
 use weir_tests::{artifacts, wait};
 
 use super::instances::run;
@@ -115,13 +115,13 @@ fn name_that_no_message_has_is_reported_and_failures_name_their_subscription() {
 #[test]
 fn path_that_a_new_schema_lacks_is_reported_before_any_message() {
     let weir = Home::new().start();
-    let register = |field: serde_json::Value| {
+    let register = |weir: &Weir, field: serde_json::Value| {
         let definition = json!({ "type": "record", "name": "Flight", "fields": [field] });
         let schema = json!({ "type": "AVRO", "schema": definition.to_string() }).to_string();
         let _ = weir.call("POST", "/admin/v2/schemas/public/default/flights/schema", schema.as_bytes()).ok();
     };
     let field = |name, aliases: &[&str]| json!({ "name": name, "aliases": aliases, "type": ["null", "int"], "default": null });
-    let expect = |expected: &[&str]| {
+    let expect = |weir: &Weir, expected: &[&str]| {
         wait::until("the report", || {
             let overview = weir.get("/weir/v1/overview");
             let items =
@@ -133,15 +133,20 @@ fn path_that_a_new_schema_lacks_is_reported_before_any_message() {
     weir.bind("flights", "s", "weir.Cel", &json!({ "expression": "!has(payload.delay)" }), "withhold");
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.subscribe_shared("flights", "s", 1, 1).kind, kind::SUCCESS);
-    register(field("delay", &[]));
-    register(field("minutes", &[]));
-    expect(&["payload.delay"]);
+    register(&weir, field("delay", &[]));
+    register(&weir, field("minutes", &[]));
+    expect(&weir, &["payload.delay"]);
     let printed = run(&weir, "subscription list flights").unwrap();
     let printed = Vec::from_iter(printed.split_whitespace()).join(" ");
     assert!(
         printed.contains("weir.Cel reads payload.delay, which the topic's latest schema lacks"),
         "{printed}"
     );
-    register(field("late", &["delay", "minutes"]));
-    expect(&[]);
+
+    // Neither a consumer nor an earlier evaluation is needed.
+    drop(connection);
+    let weir = weir.stop().0.start();
+    expect(&weir, &["payload.delay"]);
+    register(&weir, field("late", &["delay", "minutes"]));
+    expect(&weir, &[]);
 }

@@ -7,6 +7,7 @@ pub(crate) mod controls;
 pub(crate) mod copies;
 mod entry;
 pub(crate) mod groups;
+pub(crate) mod missing_paths;
 pub(crate) mod outline;
 mod overrides;
 mod policies;
@@ -61,6 +62,7 @@ pub struct Bindings {
     /// Set if the bindings are shared with other instances.
     store: OnceLock<Weak<dyn BindingStore>>,
     pub(crate) live: Arc<LiveChains>,
+    paths: missing_paths::PathMemory,
     payload_rules: Arc<PayloadRules>,
     refusals: Refusals,
     observations: Observations,
@@ -98,6 +100,7 @@ impl Bindings {
             write_lock: Mutex::default(),
             store: OnceLock::new(),
             live: Arc::default(),
+            paths: missing_paths::PathMemory::default(),
             refusals: Refusals::default(),
             observations: Observations::default(),
             acknowledgements: Arc::default(),

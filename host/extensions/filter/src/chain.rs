@@ -4,7 +4,6 @@ pub(crate) mod absent;
 mod arrangement;
 pub(crate) mod copies;
 mod live;
-pub(crate) mod missing_paths;
 mod outcome;
 mod pinned;
 mod revision;
@@ -128,7 +127,6 @@ pub struct Chain {
     membership: Option<live::Membership>,
     /// One per filter, from the first evaluation on.
     trends: OnceLock<Vec<trends::SharedTrend>>,
-    comparison: Mutex<missing_paths::Comparison>,
 }
 
 /// Snapshot of the active versions of a chain's filters.
@@ -211,7 +209,6 @@ impl Chain {
             counts,
             membership: None,
             trends: OnceLock::new(),
-            comparison: Mutex::default(),
         }
     }
 
@@ -224,8 +221,13 @@ impl Chain {
         self.policy = policy.clone();
     }
 
+    /// Returns one filter as the last batch has called it.
+    pub(crate) fn last_called(&self, step: usize) -> Option<Arc<ConfiguredExtension>> {
+        Some(Arc::clone(&self.resolved.load().as_ref()?.filters.get(step)?.as_ref().ok()?.filter))
+    }
+
     /// Returns the binding that each filter comes from, unless consumers have chosen it.
-    fn bindings_of_steps(&self) -> impl Iterator<Item = Option<BindingId>> {
+    pub(crate) fn bindings_of_steps(&self) -> impl Iterator<Item = Option<BindingId>> {
         let required =
             self.policy.applied().flat_map(|binding| binding.filters.iter().map(|_| Some(binding.id())));
         let last = self.binding.filters.len() - usize::from(self.consumer_filter.is_some());

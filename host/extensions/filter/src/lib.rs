@@ -69,11 +69,11 @@ pub use bindings::change::{Change, revision};
 pub use bindings::controls::RecoveryEnder;
 pub use bindings::copies::{Holding, ways_to_state_copies};
 pub use bindings::groups::{GroupSelection, MEMBER_TIMEOUT};
+pub use bindings::missing_paths::MissingPaths;
 pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::{builtins, builtins_with};
 pub use chain::absent::ABSENT_AFTER;
-pub use chain::missing_paths::MissingPaths;
 pub use chain::trends::{SavedStop, StepReport, Stop};
 pub use chain::{
     Chain, ChainRevision, Evaluation, Failure, FilterVersion, Outcome, PauseReason, PauseStatus, Paused,

@@ -82,6 +82,19 @@ impl Snapshot {
         Ok((configured, trial))
     }
 
+    /// Returns the active version of a filter or transform with a configuration, unless it cannot be called.
+    pub fn configured_step(
+        &self,
+        class: &ClassName,
+        config: Option<&Value>,
+    ) -> Option<Arc<ConfiguredExtension>> {
+        let entry = self.classes.get(&Key::installed(class.clone()))?;
+        if entry.is_compiling || entry.registration.revocation().is_some() {
+            return None;
+        }
+        entry.configured(self.kind_of_step(class), config).ok()
+    }
+
     /// Returns the active version with a configuration, if it has accepted that before. Calls no extension.
     pub fn cached(&self, key: &Key, config: Option<&Value>) -> Option<Arc<ConfiguredExtension>> {
         let entry = self.classes.get(key)?;

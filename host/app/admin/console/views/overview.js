@@ -49,7 +49,7 @@ function subject({ kind, topic, subscription, group, class: name, path, table: l
     kind === "quarantine"
       ? href("messages/quarantine", { topic, subscription })
       : href("topic", { topic, search: subscription });
-  return link(`${shortTopic(topic)} · ${subscription}`, address);
+  return link(subscription ? `${shortTopic(topic)} · ${subscription}` : shortTopic(topic), address);
 }
 
 /** @param {Attention} item

@@ -58,7 +58,7 @@ pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     // A consumer's own filter must not be able to raise an alert.
     for step in missing_paths(admin).into_iter().filter(|step| step.binding.is_some()) {
         for path in &step.paths {
-            let mut labels = pulsar_labels(&admin.options.cluster, &step.topic, Some(&step.subscription));
+            let mut labels = pulsar_labels(&admin.options.cluster, &step.topic, step.subscription.as_deref());
             labels.extend([("class", step.class.to_string()), ("path", format!("{path:.200}"))]);
             paths.entry(labels).or_default().is_stopped = true;
         }

@@ -105,6 +105,7 @@ fn print_attention(report: &GatewayStatus) -> bool {
             notice.subscription.as_ref().zip(notice.topic.as_ref()).map(|(name, topic)| subject(name, topic));
         let named = named.or_else(|| notice.group.as_ref().map(|group| format!("group {group}")));
         let named = named.or_else(|| notice.table.as_ref().map(|table| format!("table {table}")));
+        let named = named.or_else(|| notice.topic.clone());
         print_notice(named.as_ref().or(notice.path.as_ref()).map_or("weir", String::as_str), notice);
     }
     print_rest(lines.len().saturating_sub(MAX_ROWS) + notices.len().saturating_sub(MAX_ROWS));

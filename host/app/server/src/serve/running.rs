@@ -73,6 +73,10 @@ impl<'a> Running<'a> {
         });
         spawn_until(&admin.stop, "the keeper of stopped filters", keeping);
 
+        let following =
+            admin.stop.clone().run_until_cancelled_owned(Arc::clone(&server.bindings).follow_paths());
+        spawn_until(&admin.stop, "the reader of bound paths", following);
+
         let supervising =
             admin.stop.clone().run_until_cancelled_owned(weir_plan::recovery::supervise(api.instance()));
         spawn_until(&admin.stop, "the supervisor of recoveries", supervising);

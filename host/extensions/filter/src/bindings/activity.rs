@@ -6,12 +6,10 @@ use std::time::SystemTime;
 
 use weir_model::VerdictCounts;
 use weir_registry::Unavailable;
-use weir_schema::decode::FormatSpec;
 use weir_types::{ClassName, Scope, TopicName};
 
 use super::Bindings;
 use crate::binding::{Binding, BindingId, FilterRef, OnFailure, Target};
-use crate::chain::missing_paths::MissingPaths;
 use crate::chain::trends::{SavedStop, StepReport};
 use crate::chain::{Chain, ChainCounts, PauseReason, TenantActivity};
 use crate::required::RequiredName;
@@ -137,16 +135,6 @@ impl Bindings {
         self.live
             .trends
             .reports(|id, filter| table.all.get(id).is_some_and(|it| it.binding.filters.contains(filter)))
-    }
-
-    /// Returns the base topics of the subscriptions whose filters read paths of the payload.
-    pub fn decoded_topics(&self) -> Vec<TopicName> {
-        self.live.decoded_topics()
-    }
-
-    /// Returns the paths that those filters read, and that the `latest` schema of their topic lacks. Blocks.
-    pub fn missing_paths(&self, latest: impl Fn(&TopicName) -> Option<FormatSpec>) -> Vec<MissingPaths> {
-        self.live.missing_paths(latest)
     }
 
     /// Returns the filters of bindings that have stopped accepting.

@@ -15,6 +15,9 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 /// Age at which an answer is renewed. Delivery does that earlier, so a busy topic causes no further request.
 const MAX_AGE: Duration = Duration::from_secs(55);
 
+/// Pause after each request, so that thousands of idle bindings do not load the cluster.
+const REQUEST_PAUSE: Duration = Duration::from_millis(50);
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Gateway {
@@ -44,6 +47,7 @@ impl Gateway {
                     Ok(Err(error)) => debug!(%topic, error = error.text, "cannot get the latest schema"),
                     Err(_elapsed) => debug!(%topic, "cannot get the latest schema in time"),
                 }
+                sleep(REQUEST_PAUSE).await;
             }
         }
     }

@@ -21,12 +21,9 @@ pub(super) fn item(step: &MissingPaths) -> Attention {
         required: required_name(step.binding.as_ref()),
         rule: Some(format!("{:.1000}", step.paths.join(", "))),
         is_of_tenant: step.binding.as_ref().is_none_or(|id| owner_of(id).is_some()),
-        ..Attention::of_subscription(
-            AttentionKind::MissingPath,
-            String::new(),
-            &step.topic,
-            &step.subscription,
-        )
+        topic: Some(step.topic.to_string()),
+        subscription: step.subscription.clone(),
+        ..Attention::new(AttentionKind::MissingPath, String::new())
     };
     Attention { reason: describe(None, &item), ..item }
 }

@@ -165,6 +165,28 @@ fn alias_never_reads_a_field_that_is_hidden_under_another_name() {
 }
 
 #[test]
+fn new_name_never_reads_what_older_json_has_under_a_hidden_name() {
+    let [writer, latest] =
+        [json!({ "name": "zip" }), json!({ "name": "code", "aliases": ["zip"] })].map(|field| {
+            let fields = [json!({ "name": "id", "type": "int" }), with(field, "type", json!("int"))];
+            let data = json!({ "type": "record", "name": "R", "fields": fields }).to_string().into();
+            Some(Arc::new(Schema { kind: SchemaKind::Json, data, ..Schema::default() }))
+        });
+    let format = Format::new(FormatSpec { writer, latest, ..FormatSpec::default() });
+    let message = r#"{"id":1,"zip":2}"#;
+    for (config, expected) in [
+        (json!({ "fields": [{ "path": "zip", "action": "remove" }] }), "weir.Cel reads "),
+        (json!({ "allow": ["id", "code"] }), "weir.Cel reads "),
+        (json!({ "allow": ["id", "code", "zip"] }), message),
+    ] {
+        let required = with(pii(), "filters", json!([{ "class": "weir.Redact", "config": config }]));
+        let chain = chain(&table(&[required, bound("payload.code == 2")]), "orders").unwrap();
+        let outcome = &deliver(&chain, Some(&format), &[(message, "")])[0];
+        assert!(outcome.starts_with(expected), "{config}: {outcome}");
+    }
+}
+
+#[test]
 fn filter_does_not_reject_a_message_for_a_record_that_an_allow_list_has_hidden() {
     let home = json!({ "type": "record", "name": "Home", "fields": [{ "name": "zip", "type": "int" }] });
     let fields = json!([{ "name": "id", "type": "int" }, { "name": "home", "aliases": ["addr"], "type": ["null", home] }]);
@@ -209,14 +231,16 @@ fn paths_that_the_latest_schema_lacks_are_found_without_a_message() {
         ("payload.lines.filter(l, has(l.sku)).exists(l, l.price > 1)", "payload.lines[*].price"),
         ("'a.b' in payload || has(payload.minutes.total)", r#"payload.minutes.total payload["a.b"]"#),
     ] {
-        let table = table(&[bound(expression)]);
-        let chains = ["orders-partition-0", "orders-partition-1", "orders-s-DLQ"].map(|it| chain(&table, it));
-        chains.iter().flatten().for_each(|chain| drop(chain.pin()));
+        let table = table(&[json!({ "topic": "orders", "subscription": "s", "filters": [cel(expression)] })]);
+        table.learn_paths();
         let found = |latest: &Option<Arc<Schema>>| {
             let spec = FormatSpec { latest: latest.clone(), ..FormatSpec::default() };
             let steps = table.missing_paths(|_| Some(spec.clone()));
             Vec::from_iter(steps.into_iter().flat_map(|step| step.paths)).join(" ")
         };
+        assert_eq!(found(&latest), expected, "{expression} without a consumer");
+        let _chains =
+            ["orders-partition-0", "orders-partition-1", "orders-s-DLQ"].map(|it| chain(&table, it));
         assert_eq!([&None, &latest, &latest, &None].map(found), ["", expected, expected, ""], "{expression}");
     }
 }
