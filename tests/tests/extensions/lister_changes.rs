@@ -66,7 +66,10 @@ fn change_of_listings_is_shown_and_can_be_undone() {
     // No client has listed yet.
     for config in [r#"{"table":"out","property":"teem"}"#, r#"{"table":"out"}"#] {
         let done = output(&weir, &format!("extension configure {LISTER} {config}"));
-        assert!(done.contains("team=blue loses") && done.contains("lose most of their topics"), "{done}");
+        assert!(
+            done.contains("team=blue loses") && done.contains("fewer than half of their topics"),
+            "{done}"
+        );
         undo(&weir, &output(&weir, &format!("extension rollback {LISTER} --config")));
         undo(&weir, &done);
     }

@@ -30,7 +30,7 @@ pub(super) struct Unfinished(pub(super) ErrorCode, pub(super) String);
 
 impl std::fmt::Display for Unfinished {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}. The rollback is stored; do not repeat it", self.1)
+        write!(f, "{}. The rollback itself is done, so do not repeat it", self.1)
     }
 }
 

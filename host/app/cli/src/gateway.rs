@@ -43,7 +43,7 @@ pub(super) enum Gateway {
     /// command does nothing.
     #[command(after_help = "Example:\n  weir gateway init --set gateway.state=s3://bucket/weir")]
     Init(ConfigArgs),
-    /// Remove an instance that has stopped without a shutdown, so that changes no longer fail for its sake.
+    /// Remove an instance that has stopped without a shutdown, so that changes no longer wait for it.
     #[command(after_help = "Example:\n  weir gateway forget weir-1-3fa9c1d2")]
     Forget {
         /// The instance's name in `weir gateway status`.

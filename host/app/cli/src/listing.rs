@@ -99,6 +99,7 @@ impl Listing {
 fn print_lister(ActiveLister { class, origin, configured, listings }: &ActiveLister) {
     output::line(&match origin.as_str() {
         "file" => format!("topics are listed by {class} (listing.class)"),
+        _ if class == configured => format!("topics are listed by {class}, as set through the API"),
         _ => format!("topics are listed by {class}, instead of {configured} (listing.class)"),
     });
     listings.iter().for_each(|change| print_change(change, true));

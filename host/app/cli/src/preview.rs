@@ -46,7 +46,7 @@ pub(super) async fn of_bindings(
         }
         Ok(Err(error)) => error.to_string(),
         Err(_elapsed) => format!(
-            "no answer within {} s, which says nothing against the change; try again when weir is less busy, or leave out --strict",
+            "no answer within {} s. The change may still be right; try again when weir is less busy, or leave out --strict",
             timeout.as_secs()
         ),
     };
@@ -111,26 +111,23 @@ pub(super) fn print(subscriptions: &[SubscriptionChange]) {
 }
 
 fn describe(row: &SubscriptionChange) -> String {
-    let pause = row.paused.as_ref().map(|reason| format!("delivery would pause: {reason}"));
-    let is_same = row.before == row.after && row.no_longer_accepted == 0;
-    let content = (is_same && row.different > 0 && row.after.failed == 0)
-        .then(|| "only their content changes".to_owned());
-    let note = pause
-        .or(content)
-        .into_iter()
-        .chain(row.notes.iter().cloned())
-        .reduce(|all, next| format!("{all}; {next}"));
     let SubscriptionChange { name, different, no_longer_accepted: lost, .. } = row;
-    let messages = row.after.messages;
-    let compared = pluralize(messages, "recent message", "recent messages");
-    let counts = match (messages, different) {
-        (0, _) => "no messages were compared".to_owned(),
-        (_, 0) => format!("of {compared}, none would get another verdict"),
-        _ => format!(
-            "of {compared}, {different} would get another verdict; {lost} would no longer be accepted"
-        ),
+    let compared = pluralize(row.after.messages, "recent message", "recent messages");
+    let is_content = row.before == row.after && row.after.failed == 0;
+    let counts = match (row.after.messages, different, lost) {
+        (0, ..) => "no messages were compared.".to_owned(),
+        (_, 0, _) => format!("none of {compared} would change."),
+        (.., 0) if is_content => {
+            format!("{different} of {compared} would have other content. None would be dropped.")
+        }
+        (.., 0) => format!("{different} of {compared} would change. None would be dropped."),
+        _ => format!("{different} of {compared} would change. {lost} would no longer be accepted."),
     };
-    format!("{name}: {counts}{}", note.map(|note| format!(" ({note})")).unwrap_or_default())
+    let pause = row.paused.as_ref().map(|reason| format!("delivery would pause: {reason}"));
+    match Vec::from_iter(pause.into_iter().chain(row.notes.iter().cloned())).join("; ").as_str() {
+        "" => format!("{name}: {counts}"),
+        notes => format!("{name}: {counts} Note: {notes}"),
+    }
 }
 
 pub(super) fn describe_lookups(counts: LookupCounts) -> String {

@@ -14,15 +14,15 @@ use super::global_options::GlobalOptions;
 use super::output::{self, Format};
 use super::preview;
 
-const STAY_ACKNOWLEDGED: &str = "Rejected messages stay acknowledged. These commands return them.";
+const RUN_COMMANDS: &str = "To get the rejected messages back, run the commands below.";
 const FORGOTTEN: &str = "A message arrives twice if weir has no record of its acknowledgement, as after a crash or an earlier recovery.";
 const CUMULATIVE: &str = "If a consumer acknowledges cumulatively, keep it stopped while you run its command. Otherwise \
                           it can drop the messages as duplicates.";
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct Recover {
-    /// Once every instance has the rollback, give each Pulsar subscription the messages that it has missed. Succeeds
-    /// only if weir has established that they return.
+    /// Once every instance has the rollback, give each Pulsar subscription the messages that it has missed. Fails
+    /// if you have to do anything else to get them.
     #[arg(long)]
     pub(super) rewind: bool,
 }
@@ -43,9 +43,10 @@ impl Recover {
         let obstacle = obstacle(recovery);
         if global.output == Format::Table {
             if !recovery.resets.is_empty() || recovery.rewinds.iter().any(|it| !it.rewound) {
-                output::paragraph(STAY_ACKNOWLEDGED);
-                if let Some(obstacle) = obstacle {
-                    output::line(&format!("Nothing was rewound, because {obstacle}."));
+                output::paragraph(RUN_COMMANDS);
+                // With --rewind, the error says it.
+                if let Some(obstacle) = obstacle.filter(|_| !self.rewind) {
+                    output::line(&format!("Do not run them yet, because {obstacle}."));
                 }
                 if recovery.may_reveal {
                     output::line(
@@ -83,7 +84,9 @@ impl Recover {
         for OffsetReset { topic, group, to, .. } in &recovery.resets {
             output::line(&format!("  {}", ShellCommand::reset_offset(topic, group, *to)));
             if *to == 0 {
-                output::line("    where its backlog began is unknown, so this repeats all stored messages");
+                output::line(
+                    "    This delivers every stored message again, because weir does not know where the backlog began.",
+                );
             }
         }
         if self.rewind && recovery.rewinds.is_empty() {
@@ -101,16 +104,16 @@ impl Recover {
 fn obstacle(recovery: &Recovery) -> Option<&'static str> {
     match (recovery.may_reveal, recovery.unconfirmed.is_some()) {
         (true, true) => Some(
-            "a required binding is affected and an instance has not confirmed the rollback, so a rewind could reveal \
-             hidden data; check `weir gateway status` and `weir filter list`, and then run the commands",
+            "a rewind could reveal hidden data: a required binding is affected, and an instance has not confirmed the \
+             rollback. Check `weir gateway status` and `weir filter list`, and then run the commands",
         ),
         (true, false) => Some(
-            "a required binding is affected, so a rewind could reveal hidden data; check that the required bindings in \
-             `weir filter list` hide what they must, and then run the commands",
+            "a rewind could reveal hidden data: a required binding is affected. Check that the required bindings in \
+             `weir filter list` hide the right fields, and then run the commands",
         ),
         (false, true) => Some(
-            "an instance has not confirmed the rollback, and could reject the messages again; wait until `weir gateway \
-             status` shows that it has, or run `weir gateway forget NAME` if it has stopped, and then run the commands",
+            "an instance has not confirmed the rollback, and could reject the messages again. Wait until `weir gateway \
+             status` shows that it has, or run `weir gateway forget NAME` if it has stopped. Then run the commands",
         ),
         (false, false) => None,
     }
@@ -171,24 +174,24 @@ fn print_rewind(rewind: &Rewind) {
         output::line(&format!("  {command}"));
     }
     match &rewind.problem {
-        _ if position == Rewind::EARLIEST => output::line(
-            "    where its backlog began is unknown, so this also repeats older messages; --rewind does not run it",
-        ),
+        _ if position == Rewind::EARLIEST => {
+            output::line("    This can deliver every stored message again, so run it yourself.")
+        }
         Some(problem) if rewind.rewound => output::line(&format!("    {problem}")),
         Some(problem) => output::line(&format!("    failed: {problem}")),
         None if missing.is_empty() && !rewind.rewound => {
-            output::line("    the topic still retains those messages");
+            output::line("    The topic still retains those messages.");
         }
         None => {}
     }
     if rewind.cumulative {
         output::line(
-            "    its consumers acknowledge cumulatively, and one that keeps running drops these messages as duplicates; stop \
-             them, run this command, and start them again",
+            "    Its consumers acknowledge cumulatively, so they would drop these messages as duplicates. Stop them, run this \
+             command, and start them again.",
         );
     } else if rewind.busy && rewind.rewound {
         output::line(
-            "    its consumers held messages whose acknowledgements can undo the recovery; stop them, and run this command",
+            "    Its consumers held messages, and their acknowledgements can undo the recovery. Stop them, and run this command.",
         );
     }
     for part in missing {
@@ -199,7 +202,7 @@ fn print_rewind(rewind: &Rewind) {
 /// Says what is left to do for a subscription, unless its messages are known to return.
 fn left_for(rewind: &Rewind) -> Option<&'static str> {
     Some(match &rewind.problem {
-        _ if rewind.position == Rewind::EARLIEST => "a rewind to earliest is left for you to run",
+        _ if rewind.position == Rewind::EARLIEST => "run the rewind to earliest yourself",
         Some(_) if !rewind.rewound => "a rewind failed, so run its command",
         _ if rewind.cumulative => {
             "consumers acknowledge cumulatively, so stop them and run their rewind again"
@@ -215,7 +218,7 @@ fn left_for(rewind: &Rewind) -> Option<&'static str> {
 fn what_is_left(recovery: &Recovery) -> Option<String> {
     let mut problems = BTreeSet::from_iter(recovery.rewinds.iter().filter_map(left_for));
     if !recovery.resets.is_empty() {
-        problems.insert("the offset reset of a RocketMQ group is left for you to run");
+        problems.insert("reset the offsets of the RocketMQ group yourself");
     }
     if !recovery.warnings.is_empty() || !recovery.commands.is_empty() {
         problems.insert("further messages may not return, as the warnings say");

@@ -220,9 +220,9 @@ fn summarize(change: &mut ListingChange) {
         _ => format!("{clients} {effect} ({listings} compared)"),
     };
     if change.loses_most() {
-        change.warnings.insert(0, "the listings together lose most of their topics".to_owned());
+        change.warnings.insert(0, "clients would see fewer than half of their topics".to_owned());
     } else if listed > 0 && gained > listed {
-        change.warnings.insert(0, "the listings together have more than twice as many topics".to_owned());
+        change.warnings.insert(0, "clients would see more than twice as many topics".to_owned());
     }
 }
 

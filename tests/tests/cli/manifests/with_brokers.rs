@@ -55,7 +55,7 @@ fn staging_is_promoted_to_two_gateways_under_traffic() {
     let before = state(&gateways[0]);
     let expected = [
         &format!("add the extension {LATE}"),
-        "of 3 recent messages, 1 would get another verdict; 1 would no",
+        "1 of 3 recent messages would change. 1 would no",
         "use the lister",
     ];
     assert_has(&run(&gateways[0], "diff", &directory, 1), &expected);

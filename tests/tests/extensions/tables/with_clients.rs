@@ -45,7 +45,7 @@ fn each_version_applies_at_once_and_survives_a_restart() {
     let first = weir.get("/weir/v1/tables/out")["active"]["sha256"].clone();
 
     let preview = put(&weir, "id,since\n8,June\n9,July\n", " --dry-run").unwrap();
-    assert!(preview.contains("of 4 recent messages, 2 would get another verdict"), "{preview}");
+    assert!(preview.contains("2 of 4 recent messages would change"), "{preview}");
     assert!(
         put(&weir, "id,since\n8,June\n9,July\n", "").unwrap().starts_with("replaced the table out: 2 rows")
     );

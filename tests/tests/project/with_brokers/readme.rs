@@ -147,7 +147,7 @@ fn readme_tutorial_works_as_written() {
     let remarks = run(&first, &weir, directory, checkout.path());
     assert!(
         matches!(&remarks[..], [early, hidden]
-            if early.contains("advice: subscription urgent does not exist") && hidden.contains("lose most of their topics")),
+            if early.contains("advice: subscription urgent does not exist") && hidden.contains("fewer than half of their topics")),
         "{remarks:?}"
     );
 

@@ -40,7 +40,7 @@ pub(crate) fn check_pulls(weir: &Weir) {
     check_bodies(&receive_all(&consumer, 5), (0..10).step_by(2));
     let line = "filter bind --group T@previewed --all-consumers --cel int(properties.n)";
     let printed = run(weir, &format!("{line}>=6 --dry-run")).unwrap();
-    assert!(printed.contains("of 5 recent messages, 3 would get another verdict; 3 would no"), "{printed}");
+    assert!(printed.contains("3 of 5 recent messages would change. 3 would no"), "{printed}");
     assert!(run(weir, &format!("{line}>=9 --strict")).unwrap_err().contains("rejects all"));
     assert!(!is_said_to_be_absent(weir, "previewed"));
     assert!(is_said_to_be_absent(weir, "preveiwed"));

@@ -126,7 +126,7 @@ pub(super) fn print(bindings: &[Binding]) {
                 .unwrap_or_else(|| if binding.all_consumers { "(all consumers)" } else { "(all)" }.into()),
             filters.join(", ") + &sees(binding),
             binding.on_failure.clone().unwrap_or_default(),
-            binding.origin.clone().unwrap_or_default(),
+            if binding.origin.as_deref() == Some("file") { "file" } else { "API" }.to_owned(),
         ]);
     }
     table.print();

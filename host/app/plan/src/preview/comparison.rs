@@ -27,7 +27,7 @@ pub(super) struct Comparison {
 impl Comparison {
     pub(super) fn late(&self) -> PlanError {
         let reason = format!(
-            "the preview stopped at the limit of {} s, which says nothing against the change; try again when weir is less busy, or leave out --strict",
+            "the preview stopped at the limit of {} s. The change may still be right; try again when weir is less busy, or leave out --strict",
             self.extent.timeout.as_secs()
         );
         PlanError::new(ErrorKind::TimedOut, reason)

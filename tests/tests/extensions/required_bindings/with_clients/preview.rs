@@ -83,10 +83,11 @@ fn check_commands(shop: &Shop, analyst: &mut Driver, topic: &str) {
         shop.command(&lenient, 1);
     }
     assert_eq!(shop.weir.get("/weir/v1/bindings"), before);
-    for (name, lost) in [("keep", 0), ("bound", 2), ("stated", 2), ("stored", 2)] {
-        let (start, end) = (format!("subscription {name} "), format!("; {lost} would no longer be accepted"));
+    let (none, two) = (". None would be dropped", ". 2 would no longer be accepted");
+    for (name, end) in [("keep", none), ("bound", two), ("stated", two), ("stored", two)] {
+        let start = format!("subscription {name} ");
         assert!(
-            listed.lines().any(|line| line.starts_with(&start) && line.contains(&end)),
+            listed.lines().any(|line| line.starts_with(&start) && line.contains(end)),
             "{name}: {listed}"
         );
     }
