@@ -5,10 +5,12 @@
 //! per-round ratios. CPU time is the proxy's or the gateway's own, over all counted rounds.
 //!
 //! Run with `make bench-gateway`. Prints all results, then exits with 1 if a target was missed. `ARGS=orders` runs
-//! only the rows of the Go client.
+//! only the rows of the Go client, and `ARGS=shared` only those that compare subscription types.
 
 #[path = "gateway/orders.rs"]
 mod orders;
+#[path = "gateway/shared.rs"]
+mod shared;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -117,8 +119,13 @@ fn measure() -> bool {
     let _ = weir.put("/weir/v1/bindings", &binding).ok();
 
     let routes = [(broker.pulsar, broker.pid), (proxy_address, proxy.pid()), (weir.pulsar, weir.pid())];
-    let are_orders_met = orders::measure(&broker, routes[1], &weir);
-    if std::env::args().any(|argument| argument == "orders") {
+    let is_selected = |part: &str| std::env::args().any(|argument| argument == part);
+    let are_types_met = shared::measure(&broker, &weir);
+    if is_selected("shared") {
+        return are_types_met;
+    }
+    let are_orders_met = orders::measure(&broker, routes[1], &weir) && are_types_met;
+    if is_selected("orders") {
         return are_orders_met;
     }
     let round = |round| {

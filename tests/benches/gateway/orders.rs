@@ -11,20 +11,32 @@ use weir_tests::{process, projects, target};
 
 use super::{ROUNDS, create_topic, report};
 
-const ORDERS: u32 = 600_000;
-const ON_PAYLOAD: &str = "payload.region == 'us-west' && payload.priority > 5";
+pub(super) const ORDERS: u32 = 600_000;
+pub(super) const ON_PAYLOAD: &str = "payload.region == 'us-west' && payload.priority > 5";
 const ON_PROPERTIES: &str = "properties.region == 'us-west' && int(properties.priority) > 5";
 
 /// The seconds that a consumer took, and the CPU seconds of the server that it connected to.
 #[derive(Clone, Copy)]
-struct Cost {
-    time: f64,
-    cpu: f64,
+pub(super) struct Cost {
+    pub(super) time: f64,
+    pub(super) cpu: f64,
 }
 
-fn client(command: &str, (address, pid): (SocketAddr, u32), topic: &str, count: u32, argument: &str) -> Cost {
+/// Runs the Go client. `command` may begin with options.
+pub(super) fn client(
+    command: &str,
+    (address, pid): (SocketAddr, u32),
+    topic: &str,
+    count: u32,
+    argument: &str,
+) -> Cost {
     let (mut orders, cpu) = (Command::new(target().join("pulsar/go-orders")), process::cpu(pid));
-    orders.args([command, &format!("pulsar://{address}"), topic, &count.to_string(), argument]);
+    orders.args(command.split(' ')).args([
+        &format!("pulsar://{address}"),
+        topic,
+        &count.to_string(),
+        argument,
+    ]);
     let output = projects::succeeded(&orders.output().expect("`make bench-gateway` has built the client"));
     Cost { time: output.trim().parse().expect("a time"), cpu: process::cpu(pid) - cpu }
 }

@@ -1,6 +1,6 @@
 // Command orders publishes and consumes orders with the stock Go client, in batches that LZ4 compresses.
 //
-// Usage: orders COMMAND URL TOPIC COUNT ARGUMENT. It prints the seconds that the command took.
+// Usage: orders [-type TYPE] [-queue SIZE] COMMAND URL TOPIC COUNT ARGUMENT. It prints the seconds that the command took.
 //
 //	publish  Publishes COUNT orders. ARGUMENT is json, avro or protobuf. Every tenth passes, including the last.
 //	all      Consumes COUNT orders from the earliest, on the subscription ARGUMENT.
@@ -11,10 +11,10 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"log"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"time"
 
@@ -24,6 +24,15 @@ import (
 
 // distinctOrders is a multiple of ten, and far more than a batch holds.
 const distinctOrders = 10_000
+
+var (
+	subscriptionType = flag.String("type", "Exclusive", "the type of the subscription")
+	queueSize        = flag.Int("queue", 1000, "the size of the receiver queue")
+)
+
+var subscriptionTypes = map[string]pulsar.SubscriptionType{
+	"Exclusive": pulsar.Exclusive, "Failover": pulsar.Failover, "Shared": pulsar.Shared, "Key_Shared": pulsar.KeyShared,
+}
 
 func check(err error) {
 	if err != nil {
@@ -56,8 +65,13 @@ func publish(client pulsar.Client, topic string, count int, format string) {
 }
 
 func consume(client pulsar.Client, command string, topic string, count int, subscription string) {
+	kind, isKnown := subscriptionTypes[*subscriptionType]
+	if !isKnown {
+		log.Fatalf("unknown subscription type %s", *subscriptionType)
+	}
 	consumer := must(client.Subscribe(pulsar.ConsumerOptions{
 		Topic: topic, SubscriptionName: subscription, SubscriptionInitialPosition: pulsar.SubscriptionPositionEarliest,
+		Type: kind, ReceiverQueueSize: *queueSize,
 	}))
 	defer consumer.Close()
 	passed := 0
@@ -83,17 +97,18 @@ func consume(client pulsar.Client, command string, topic string, count int, subs
 }
 
 func main() {
-	if len(os.Args) != 6 {
-		log.Fatal("usage: orders COMMAND URL TOPIC COUNT ARGUMENT")
+	flag.Parse()
+	if flag.NArg() != 5 {
+		log.Fatal("usage: orders [-type TYPE] [-queue SIZE] COMMAND URL TOPIC COUNT ARGUMENT")
 	}
-	command, topic, count := os.Args[1], os.Args[3], must(strconv.Atoi(os.Args[4]))
-	client := must(pulsar.NewClient(pulsar.ClientOptions{URL: os.Args[2], Logger: pulsarlog.DefaultNopLogger()}))
+	command, topic, count := flag.Arg(0), flag.Arg(2), must(strconv.Atoi(flag.Arg(3)))
+	client := must(pulsar.NewClient(pulsar.ClientOptions{URL: flag.Arg(1), Logger: pulsarlog.DefaultNopLogger()}))
 	defer client.Close()
 	start := time.Now()
 	if command == "publish" {
-		publish(client, topic, count, os.Args[5])
+		publish(client, topic, count, flag.Arg(4))
 	} else {
-		consume(client, command, topic, count, os.Args[5])
+		consume(client, command, topic, count, flag.Arg(4))
 	}
 	fmt.Println(time.Since(start).Seconds())
 }

@@ -173,8 +173,7 @@ impl Pinned {
 
     /// Returns whether an entry that is not evaluated could be a copy which the chain has to notice.
     pub fn may_miss_copy(&self, entry: &[u8]) -> bool {
-        let name = SOURCE_PROPERTY.as_bytes();
-        self.chain().watches_for_copies && entry.windows(name.len()).any(|bytes| bytes == name)
+        self.chain().watches_for_copies && memchr::memmem::find(entry, SOURCE_PROPERTY.as_bytes()).is_some()
     }
 
     /// Returns whether a message that claims this source is transformed, and may be a copy.
