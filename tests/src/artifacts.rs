@@ -293,6 +293,19 @@ pub fn returning_extra_verdicts(class: &str) -> Vec<u8> {
 /// returns an error.
 #[must_use]
 pub fn constant_filter_wat(class: &str, verdict: u8) -> String {
+    constant_filter_text(class, verdict, "[]")
+}
+
+/// Builds a filter that declares a payload path as an integer, and rejects every message.
+///
+/// # Panics
+/// Never panics: the generated text is a valid component.
+#[must_use]
+pub fn rejecting_with_path(class: &str, path: &str) -> Vec<u8> {
+    component_text(&constant_filter_text(class, 1, &format!(r#"[{{"payload":"{path}","as":"i64"}}]"#)))
+}
+
+fn constant_filter_text(class: &str, verdict: u8, reads: &str) -> String {
     // The second word of a batch is the message count. The result holds the address and the number of the
     // verdicts.
     let judge = format!(
@@ -301,7 +314,7 @@ pub fn constant_filter_wat(class: &str, verdict: u8) -> String {
          (i32.store (i32.const 4104) (i32.load offset=4 (local.get 0)))
          (i32.const 4096)"
     );
-    filter_text(class, "1", "[]", &judge, "")
+    filter_text(class, "1", reads, &judge, "")
 }
 
 fn filter(class: &str, version: &str, reads: &str, judge: &str, more: &str) -> Vec<u8> {

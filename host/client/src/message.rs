@@ -121,6 +121,8 @@ pub struct ReceivedMessage {
     pub event_time: Option<u64>,
     /// The key.
     pub key: Option<String>,
+    /// Whether the key is bytes in base64.
+    pub key_is_base64: bool,
     /// The properties, as the producer wrote them.
     pub properties: Vec<(String, String)>,
     /// The payload.

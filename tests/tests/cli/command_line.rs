@@ -98,6 +98,12 @@ fn produce_prints_ids_and_consume_stops_at_its_timeout() {
     let received = received.lines().map(|line| line.parse::<Value>().unwrap());
     let received: Value = received.map(|message| json!([message["id"], message["payload"]])).collect();
     assert_eq!(received, json!([[first.trim_end(), "a"], [second["id"], "a"]]));
+    let mut producer = weir.start_command(&["produce", TOPIC, "--json"]);
+    (0..2).for_each(|_| producer.write_line(r#"{"payload-base64": "/wA="}"#));
+    assert!(producer.end().status.success());
+    assert_eq!(consume(&["-n", "1"], 0).stdout, b"\xff\0\n");
+    let binary: Value = text(&consume(&["-n", "1", "-o", "json"], 0).stdout).parse().unwrap();
+    assert_eq!((&binary["payload-base64"], binary.get("payload")), (&json!("/wA="), None));
     assert!(consume(&["--timeout", "50ms"], 0).stdout.is_empty());
     let output = consume(&["--timeout", "50ms", "-n", "3"], 1);
     assert!(text(&output.stderr).contains("received 0 of 3 messages, then none for 50 ms"), "{output:?}");
@@ -238,7 +244,9 @@ fn register_with_config_is_atomic() {
         rejection.contains("T") && rejection.contains("Z: ") && rejection.contains("at /minutes"),
         "{rejection}"
     );
-    for row in [&["configuration", r#"{"minutes":50}"#, "(set by rest)"][..], &["reads", "property delay"]] {
+    for row in
+        [&["configuration", r#"{"minutes":50}"#, "(set through the API)"][..], &["reads", "property delay"]]
+    {
         assert!(has_row(&shown, row), "no {row:?} in {shown}");
     }
     let inspected = text(&run(&weir, &["extension", "inspect", &path], 0).stdout);

@@ -103,9 +103,9 @@ fn limits_and_grants_apply_and_unmet_expectations_fail_the_command() {
         &output.stdout,
         &[
             "line 1  accept  do=tell-time\n",
-            "do=loop\n    failure (deadline)",
+            "do=loop\n    failed (deadline)",
             "backtrace: innermost first\n      guest_misbehaving::endless_loop\n",
-            "failure (memory)",
+            "failed (memory)",
             "do=first\n    in a batch: reject",
             "do=reject\n    MISMATCH: expected accept",
             "cost: ",

@@ -102,7 +102,8 @@ fn check_policy(policy: &str, offenders_arrive: bool, backlog: u64, counter: &st
         "{policy}: {subscription}"
     );
     for (number, _) in FAILING_MESSAGES {
-        let named = [TOPIC, &format!(" entry={number} index=0 "), policy, CLASS];
+        let named =
+            [TOPIC, &format!(":{number}:-1:0 ledger="), &format!(" entry={number} index=0 "), policy, CLASS];
         let names = |line: &&String| {
             line.contains("filter failed on a message") && named.iter().all(|part| line.contains(part))
         };

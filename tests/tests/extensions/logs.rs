@@ -170,6 +170,14 @@ fn every_kind_of_failure_is_logged_with_its_backtrace() {
         assert!(record["text"].as_str().unwrap().contains(expected), "{record}");
         assert_eq!(record["about"], format!("{TOPIC}, subscription s"));
         assert_eq!(record["sha256"], weir.extension(CLASS).unwrap()["sha256"]);
+        let id = format!(":{}:-1:0: {kind}: ", publisher.sent - 1);
+        let named = std::iter::from_fn(|| follower.next())
+            .find(|record| record["text"].as_str().unwrap().starts_with("failed on message "))
+            .unwrap();
+        assert!(
+            named["text"].as_str().unwrap().contains(&id) && named["about"] == record["about"],
+            "{named}"
+        );
     }
 }
 

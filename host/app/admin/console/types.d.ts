@@ -375,6 +375,11 @@ interface Explanation {
   values: [string, string][];
 }
 
+interface PathValues {
+  class: string;
+  values: [string, string][];
+}
+
 interface Diagnosis extends MessageRef {
   state: string;
   reason: string;
@@ -383,6 +388,7 @@ interface Diagnosis extends MessageRef {
   decisions: Decision[];
   again?: { decision?: Decision; reason?: string };
   explanations?: Explanation[];
+  paths?: PathValues[];
   tables?: TableRead[];
 }
 
@@ -447,7 +453,7 @@ interface Responses {
   messages: Messages;
   "message/why": Diagnosis;
   quarantine: { messages: Quarantined[]; next: string | null };
-  "quarantine/message": { message: Message | null; missing: string | null };
+  "quarantine/message": { message: Message | null; missing: string | null; decoded: Messages };
   [path: `extensions/${string}/diff`]: Diff;
   [path: `extensions/${string}/schema`]: Schema;
   [path: `listing/preview/${string}`]: Listing;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use parking_lot::Mutex;
-use serde_json::json;
+use serde::Serialize;
 use weir_client::{
     Client, Consumer, ConsumerOptions, DiscoveryOptions, InitialPosition, PatternConsumer, PatternOptions,
     ReceivedMessage, SubType, TopicEvent, TopicListener, TopicsMode,
@@ -18,6 +18,7 @@ use weir_types::TopicName;
 use super::failure::Coded;
 use super::global_options::GlobalOptions;
 use super::output::{self, Format};
+use super::produce::json_line::Payload;
 use super::{arguments, key_value};
 
 /// Maximum number of available messages that are acknowledged together.
@@ -25,7 +26,7 @@ const ACK_BATCH_SIZE: u64 = 256;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  weir consume flights -s late -n 10\n  weir consume flights -s all --from-start --timeout 2s\n  weir consume orders payments -s audit\n  weir consume --pattern 'public/default/orders.*' -s audit -p env=prod"
+    after_help = "Examples:\n  weir consume flights -s late -n 10\n  weir consume flights -s all --from-start --timeout 2s\n  weir consume orders payments -s audit\n  weir consume --pattern 'public/default/orders.*' -s audit -p env=prod\n\nEach message is acknowledged after it is printed; `weir message peek` only reads. A pipe or a file gets\nthe payload's bytes and a line feed. With -o json, a payload that is not UTF-8 is in \"payload-base64\"."
 )]
 pub(super) struct Consume {
     #[command(flatten)]
@@ -36,10 +37,10 @@ pub(super) struct Consume {
     /// Stop after N messages instead of running until interrupted.
     #[arg(short = 'n', long = "number", value_name = "N", value_parser = arguments::number, allow_negative_numbers = true)]
     number: Option<u64>,
-    /// Stop when no message has arrived for this long, such as 5s. With -n, that is a failure.
+    /// Stop when no message has arrived for this long, such as 5s. With -n, the command then fails.
     #[arg(long, value_name = "DURATION", value_parser = weir_units::duration::parse)]
     timeout: Option<Duration>,
-    /// Client property. With --pattern it is passed to the active lister.
+    /// Consumer property, which filters can read. With --pattern, the lister gets it too.
     #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]
     properties: Vec<(String, String)>,
     /// Start a new subscription at the earliest message instead of the latest.
@@ -143,8 +144,7 @@ impl Consume {
         let consumer = client.subscribe_patterns(patterns, &self.subscription, options).await?;
         if consumer.consumer().topics().len() == 0 {
             output::note(
-                "no topic matches yet, or none is visible with these properties (see weir topic \
-                     list); waiting for a matching topic",
+                "waiting, because no topic matches yet, or the lister hides them; `weir topic list` shows the topics",
             );
         }
         Ok(AnyConsumer::Pattern(Box::new(consumer)))
@@ -252,19 +252,34 @@ fn failure_reporter() -> TopicListener {
     })
 }
 
+/// A message as JSON, which is also a line for `weir try --input`.
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct JsonLine<'a> {
+    topic: &'a str,
+    id: String,
+    #[serde(flatten)]
+    payload: Payload,
+    properties: BTreeMap<&'a str, &'a str>,
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    key_is_base64: bool,
+    redelivery_count: u32,
+}
+
 /// Prints a message on one line: its payload, or the whole message as JSON.
 fn print(message: &ReceivedMessage, format: Format) -> anyhow::Result<()> {
-    let payload = String::from_utf8_lossy(&message.payload);
     match format {
-        Format::Table => output::payload(&payload),
-        Format::Json => output::json_line(&json!({
-            "topic": *message.topic,
-            "id": message.id.to_string(),
-            "payload": payload,
-            "properties": message.properties.iter().cloned().collect::<BTreeMap<_, _>>(),
-            "key": message.key,
-            "redelivery-count": message.redelivery_count,
-        }))?,
+        Format::Table => output::payload(&message.payload),
+        Format::Json => output::json_line(&JsonLine {
+            topic: &message.topic,
+            id: message.id.to_string(),
+            payload: Payload::new(&message.payload),
+            properties: message.properties.iter().map(|(name, value)| (&**name, &**value)).collect(),
+            key: message.key.as_deref(),
+            key_is_base64: message.key_is_base64,
+            redelivery_count: message.redelivery_count,
+        })?,
     }
     Ok(())
 }

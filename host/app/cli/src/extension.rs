@@ -319,7 +319,7 @@ async fn logs(global: &GlobalOptions, class: &str, follow: bool, n: u64) -> anyh
         let version = build_label(&version, &sha256);
         let level = level.to_uppercase();
         let context = about.map(|context| format!("[{context}] ")).unwrap_or_default();
-        output::line(&format!("{} {level:5} {version} {context}{text}", output::format_time(at)));
+        output::log_entry(&format!("{} {level:5} {version} {context}", output::format_time(at)), &text);
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use weir_client::admin::model::{
-    Decision, Explanation, FilterVerdict, MessageDiagnosis, TableRead, build_label,
+    Decision, Explanation, FilterVerdict, MessageDiagnosis, PathValues, TableRead, build_label,
 };
 
 use super::arguments;
@@ -12,12 +12,21 @@ use super::output::{self, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Message {
-    /// Print the most recent stored messages of a topic, without affecting any subscription.
-    #[command(after_help = "Examples:\n  weir message peek orders\n  weir message peek orders -n 1 -o json")]
-    Peek(Peek),
-    /// Print the most recent stored messages that meet all conditions, with the IDs that `weir message why` takes.
+    /// Print the most recent messages of a topic, or the one with an ID. No subscription is affected.
     #[command(
-        after_help = "Examples:\n  weir message find orders --key order-17\n  weir message find orders -p region=eu --payload Lisbon"
+        after_help = "Examples:\n  weir message peek orders\n  weir message peek orders -n 1 -o json\n  weir message peek orders 5:3:-1 --as-sample"
+    )]
+    Peek {
+        #[command(flatten)]
+        peek: Peek,
+        /// Print only this message: ledger:entry:partition, with an optional batch index. Without an index, a batch is
+        /// printed whole.
+        #[arg(value_name = "MESSAGE-ID", value_parser = pulsar_message_id, conflicts_with = "count")]
+        message: Option<String>,
+    },
+    /// Search a topic for the most recent messages that meet all conditions, and print them with their IDs.
+    #[command(
+        after_help = "Examples:\n  weir message find orders --key order-17\n  weir message find orders -p region=eu --payload Lisbon\n  weir message find orders --key order-17 --as-sample"
     )]
     Find {
         #[command(flatten)]
@@ -25,8 +34,8 @@ pub(super) enum Message {
         #[command(flatten)]
         conditions: Conditions,
     },
-    /// Explain why a subscription did not receive a message: its state, the filters that evaluated it, and
-    /// their verdicts.
+    /// Explain what happened to a message on a subscription: its state, each filter's verdict, and the values
+    /// that the filters read.
     #[command(
         after_help = "Examples:\n  weir message why orders 5:3:-1 -s urgent\n  weir message why orders 5:3:-1:7 -s urgent --reevaluate"
     )]
@@ -41,7 +50,7 @@ pub(super) enum Message {
         /// Subscription name.
         #[arg(long, short = 's')]
         subscription: String,
-        /// Re-evaluate the message with the current filters, without delivering it.
+        /// Also show the verdicts of the current filters. Nothing is delivered.
         #[arg(long)]
         reevaluate: bool,
     },
@@ -50,8 +59,8 @@ pub(super) enum Message {
 impl Message {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         match self {
-            Self::Peek(peek) => peek.run(Conditions::default(), global).await,
-            Self::Find { peek, conditions } => peek.run(conditions, global).await,
+            Self::Peek { peek, message } => peek.run(message.as_deref(), Conditions::default(), global).await,
+            Self::Find { peek, conditions } => peek.run(None, conditions, global).await,
             Self::Why { topic, message, subscription, reevaluate } => {
                 let diagnosis =
                     global.admin()?.explain_message(&topic, &subscription, &message, reevaluate).await?;
@@ -69,6 +78,16 @@ fn message_id(text: &str) -> Result<String, String> {
     }
 }
 
+fn pulsar_message_id(text: &str) -> Result<String, String> {
+    if weir_rocketmq::server::is_message_id(text) {
+        return Err(
+            "this is a RocketMQ message ID, but only Pulsar topics can be read; use `mqadmin queryMsgById`"
+                .to_owned(),
+        );
+    }
+    arguments::message_or_chunks(text)
+}
+
 fn print(diagnosis: &MessageDiagnosis) {
     let MessageDiagnosis {
         topic,
@@ -79,18 +98,18 @@ fn print(diagnosis: &MessageDiagnosis) {
         decisions,
         again,
         explanations,
+        paths,
         tables,
         ..
     } = diagnosis;
-    output::line(&format!("message {id} of {topic} {reason} (subscription {subscription})"));
+    output::line(&format!("for subscription {subscription}, message {id} of {topic} {reason}"));
     if id.split(':').count() == 4 && !diagnosis.filters.is_empty() {
         output::line(
-            "the batch index refers to the batch as published; a consumer's index refers to the \
-                 filtered batch that it received",
+            "this is the producer's batch index; a consumer can see another, so take IDs from `weir message find`",
         );
     }
     if !stored {
-        output::line("the message is not stored: a broker deletes what all subscriptions have acknowledged");
+        output::line("the topic does not store it, because it was deleted or the ID is wrong");
     }
     let reevaluation = again.as_ref().and_then(|again| again.decision.as_ref());
     if reevaluation.is_some() || !decisions.is_empty() {
@@ -116,6 +135,10 @@ fn print(diagnosis: &MessageDiagnosis) {
         output::line(&format!("the expression is now: {}", one_line(&explanation.expression)));
         explanation_lines(explanation).iter().for_each(|line| output::line(&format!("    {line}")));
     }
+    for PathValues { class, values } in paths {
+        output::paragraph(&format!("{class} now reads:"));
+        value_lines(values).for_each(|line| output::line(&format!("    {line}")));
+    }
     for (i, TableRead { table, sha256, at, key, found, .. }) in tables.iter().enumerate() {
         let version = format!("version {} of the table {table}", crate::table::version_label(sha256));
         let line = match (at, key) {
@@ -135,7 +158,11 @@ pub(super) fn explanation_lines(Explanation { result, condition, values, .. }: &
         Some(condition) => format!("{result}: {}", one_line(condition)),
         None => format!("{result}, with"),
     };
-    [verdict].into_iter().chain(values.iter().map(|(name, value)| format!("  {name} = {value}"))).collect()
+    [verdict].into_iter().chain(value_lines(values).map(|line| format!("  {line}"))).collect()
+}
+
+pub(super) fn value_lines(values: &[(String, String)]) -> impl Iterator<Item = String> {
+    values.iter().map(|(name, value)| format!("{name} = {value}"))
 }
 
 fn one_line(text: &str) -> String {
@@ -144,14 +171,11 @@ fn one_line(text: &str) -> String {
 
 /// Returns the hint printed when no decision is recorded for a message that filters may have evaluated.
 fn no_decision_hint(diagnosis: &MessageDiagnosis) -> String {
-    let since = match diagnosis.remembered_since {
-        Some(since) => {
-            format!("the decision log of this subscription goes back to {}", output::format_time(since))
-        }
-        None => "the decision log of this subscription is empty".to_owned(),
-    };
-    let again = if diagnosis.again.is_none() { "; use --reevaluate to evaluate it now" } else { "" };
-    format!("no decision is recorded for this message: {since}{again}")
+    let since = diagnosis
+        .remembered_since
+        .map(|since| format!(" (the oldest is from {})", output::format_time(since)));
+    let again = if diagnosis.again.is_none() { "; add --reevaluate to evaluate it now" } else { "" };
+    format!("no decision is recorded for this message{}{again}", since.unwrap_or_default())
 }
 
 /// Tells a step from the others of its decision. If there is one CEL step and it still applies, its expression is explained separately.

@@ -24,8 +24,12 @@ pub(super) enum Format {
 /// Writes to standard output without escaping. If the reader has closed the pipe (`weir … | head`), the
 /// process exits quietly.
 pub(super) fn write(text: &str) {
+    write_bytes(text.as_bytes());
+}
+
+fn write_bytes(bytes: &[u8]) {
     let mut out = std::io::stdout().lock();
-    if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
+    if out.write_all(bytes).and_then(|()| out.flush()).is_err() {
         std::process::exit(0);
     }
 }
@@ -54,8 +58,42 @@ pub(super) fn paragraph(text: &str) {
 }
 
 /// Writes a message payload and a newline: escaped on a terminal, unchanged for a pipe or a file.
-pub(super) fn payload(text: &str) {
-    if std::io::stdout().is_terminal() { line(text) } else { write(&format!("{text}\n")) }
+pub(super) fn payload(bytes: &[u8]) {
+    if std::io::stdout().is_terminal() {
+        line(&as_text(bytes))
+    } else {
+        write_bytes(&[bytes, b"\n"].concat())
+    }
+}
+
+/// Returns bytes as text, with `\xff` for each that is not UTF-8.
+fn as_text(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
+}
+
+/// Writes an entry of an extension's log. A traceback or a backtrace continues on indented lines.
+pub(super) fn log_entry(prefix: &str, text: &str) {
+    for (index, part) in unfold(text).iter().enumerate() {
+        line(&format!("{}{part}", if index == 0 { prefix } else { "    " }));
+    }
+}
+
+/// Splits an entry, which the server keeps as one line. Only one with an indented line counts as a traceback, because `\n`
+/// can also be the extension's own text.
+fn unfold(text: &str) -> Vec<String> {
+    let is_traceback = text.contains("\\n ") || text.contains("\\n\t");
+    let mut text =
+        if is_traceback { text.replace("\\n", "\n").replace('\t', "    ") } else { text.to_owned() };
+    if let Some(start) = text.find("; backtrace: ") {
+        let frames = text.split_off(start).replace(" <- ", "\n<- ");
+        text.push_str(&frames);
+    }
+    text.split('\n').map(str::to_owned).collect()
 }
 
 /// Writes a value as pretty-printed JSON, followed by a newline.
@@ -225,6 +263,23 @@ mod tests {
         // This is wider than the maximum padding of a format string.
         table.row(["x".repeat(70_000), "y".into()]);
         assert!(table.render().ends_with("xx  y\n"));
+    }
+
+    #[test]
+    fn terminal_shows_each_byte_that_is_not_text() {
+        assert_eq!(as_text(b"\xffa\xc3\xbc\xc3"), r"\xffaü\xc3");
+    }
+
+    #[test]
+    fn traceback_and_backtrace_get_a_line_for_each_frame() {
+        for (text, expected) in [
+            (r"Traceback:\n  File a.py\nTypeError: x", &["Traceback:", "  File a.py", "TypeError: x"][..]),
+            ("Boom\\n\tat A.b", &["Boom", "    at A.b"]),
+            ("a <- b failed; backtrace: f <- g", &["a <- b failed; backtrace: f", "<- g"]),
+            (r"cannot open C:\new", &[r"cannot open C:\new"]),
+        ] {
+            assert_eq!(unfold(text), expected);
+        }
     }
 
     #[test]

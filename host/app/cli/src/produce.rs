@@ -7,7 +7,7 @@ use std::io::{self, BufRead, BufReader};
 use std::path::PathBuf;
 use std::pin::Pin;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Deserialize;
@@ -22,12 +22,12 @@ use json_line::{Content, parse_message};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  echo hello | weir produce greetings -p lang=en\n  echo '{\"payload\": \"a lamp\", \
+    after_help = "Examples:\n  echo hello | weir produce greetings -p lang=en\n  echo '{\"payload\": \"a lamp\", \
          \"properties\": {\"priority\": \"9\"}}' | weir produce orders --json\n  weir produce lines \
-         --file README.md\n\nWith --json each line is an object: {\"payload\": …, \"properties\": {…}, \
-         \"key\": \"…\"}. A payload that is not\na string is sent as JSON. The properties and key of a \
-         line override the options. Blank lines are\nskipped with --json, and sent as empty messages \
-         without it. A line can also have \"event-time\", and\n\"payload-base64\" for a binary payload."
+         --file README.md\n\nThe input is text. Each line is sent in UTF-8, without its line ending, even if it is blank.\n\n\
+         With --json, each line is an object with \"payload\", or \"payload-base64\" for exact bytes. A payload that\nis not \
+         a string is sent as compact JSON. \"properties\", \"key\" and \"event-time\" are optional, and\noverride the \
+         options. Blank lines are skipped."
 )]
 pub(super) struct Produce {
     /// Topic, as a short name or persistent://tenant/namespace/name.
@@ -138,7 +138,7 @@ impl Produce {
                 line = lines.recv(), if !ended && !full => match line {
                     None => ended = true,
                     Some((number, line)) => {
-                        let line = line.context("cannot read the input")?;
+                        let line = line.map_err(|error| self.unreadable(error))?;
                         if line.trim().is_empty() {
                             if self.json {
                                 continue;
@@ -182,6 +182,16 @@ impl Produce {
             }
         });
         Ok(lines)
+    }
+
+    fn unreadable(&self, error: io::Error) -> anyhow::Error {
+        let error = match error.kind() {
+            io::ErrorKind::InvalidData if !self.json => {
+                anyhow!("{error}; to send binary payloads, use --json with \"payload-base64\"")
+            }
+            _ => error.into(),
+        };
+        error.context("cannot read the input")
     }
 
     fn message(&self, line: &str) -> anyhow::Result<OutgoingMessage> {

@@ -1,16 +1,22 @@
 //! `weir quarantine`: commands that manage quarantined messages.
 
+use anyhow::bail;
 use clap::{ArgGroup, Args, Subcommand};
 use weir_client::QuarantineTarget;
-use weir_client::admin::model::{MessageView, QuarantineChanged, Quarantined, QuarantinedMessage};
+use weir_client::admin::model::{ErrorCode, MessageView, QuarantineChanged, Quarantined, QuarantinedMessage};
 
 use super::arguments;
+use super::failure::Coded;
 use super::global_options::GlobalOptions;
+use super::message_search::{self, sample_line};
 use super::output::{self, Table, or_dash};
+
+/// Number of characters shown of a decoded payload.
+const MAX_PAYLOAD_CHARS: usize = 1024;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Quarantine {
-    /// List quarantined messages with their ID, the failing filter, the number of attempts and the reason.
+    /// List the quarantined messages, with the filter that failed and its reason.
     #[command(after_help = "Example:\n  weir quarantine list orders -s urgent")]
     List {
         /// Topic name. All its partitions are included.
@@ -23,8 +29,10 @@ pub(super) enum Quarantine {
         #[arg(short = 'n', long, value_name = "N", value_parser = arguments::number, default_value_t = 1000)]
         number: u64,
     },
-    /// Show a quarantined message: the reason for its quarantine and its content.
-    #[command(after_help = "Example:\n  weir quarantine show orders 5:3:-1 -s urgent")]
+    /// Show a quarantined message, and why it is there.
+    #[command(
+        after_help = "Examples:\n  weir quarantine show orders 5:3:-1 -s urgent\n  weir quarantine show orders 5:3:-1 -s urgent --as-sample"
+    )]
     Show {
         /// Topic name.
         #[arg(value_parser = arguments::full_topic)]
@@ -35,9 +43,13 @@ pub(super) enum Quarantine {
         /// Subscription name.
         #[arg(long, short = 's')]
         subscription: String,
+        /// Print the message with its schema, as a line for `weir try --input` or a project's messages.jsonl.
+        #[arg(long)]
+        as_sample: bool,
     },
-    /// Release messages from quarantine, to be re-evaluated by the active filters. On a gateway, the topic must
-    /// still store them, and the subscription's consumers reconnect.
+    /// Return messages to their subscription, where the current filters evaluate them again.
+    ///
+    /// On a gateway, the topic must still store them, and the subscription's consumers reconnect.
     #[command(
         after_help = "Examples:\n  weir quarantine release orders 5:3:-1 -s urgent\n  weir quarantine release orders -s urgent --all\n  weir quarantine release orders -s urgent --all --to orders-repair"
     )]
@@ -47,16 +59,16 @@ pub(super) enum Quarantine {
         /// On a gateway, publish copies of the messages to this topic instead.
         #[arg(long, value_name = "TOPIC", value_parser = arguments::full_topic)]
         to: Option<String>,
-        /// Allow --to to name the topic that the messages came from, where every subscription gets them again, or a topic
-        /// without its required bindings, which shows what they hide.
+        /// With --to, allow the original topic, where every subscription gets the messages again. Also allow a topic
+        /// that would show fields which a required binding hides.
         #[arg(long, requires = "to")]
         force: bool,
-        /// On a gateway, release even if the rewound backlog exceeds a quota, at which the broker stops the producers or
-        /// evicts messages.
+        /// On a gateway, release even if the backlog would exceed a quota. The broker may then stop producers or delete
+        /// messages.
         #[arg(long, conflicts_with = "to")]
         ignore_quota: bool,
     },
-    /// Acknowledge quarantined messages permanently. The subscription will never receive them.
+    /// Discard quarantined messages. The subscription will never receive them.
     #[command(
         after_help = "Examples:\n  weir quarantine drop orders 5:3:-1:0 -s urgent\n  weir quarantine drop orders -s urgent --all"
     )]
@@ -94,9 +106,13 @@ impl Quarantine {
             Self::List { topic, subscription, number } => {
                 list(global, &topic, subscription.as_deref(), number).await
             }
-            Self::Show { topic, message, subscription } => {
+            Self::Show { topic, message, subscription, as_sample } => {
                 let found = global.admin()?.quarantined_message(&topic, &subscription, &message).await?;
-                output::result(global.output, &found, print_message)
+                if as_sample {
+                    print_sample(&found)
+                } else {
+                    output::result(global.output, &found, print_message)
+                }
             }
             Self::Release { selector, to, force, ignore_quota } => {
                 let action = to.as_deref().map(|to| QuarantineAction::ReleaseTo { to, force });
@@ -196,14 +212,28 @@ async fn change(
     })
 }
 
+fn print_sample(found: &QuarantinedMessage) -> anyhow::Result<()> {
+    let QuarantinedMessage { quarantined: record, missing, decoded, .. } = found;
+    if decoded.messages.is_empty() {
+        let reason = missing.clone().or_else(|| message_search::absence(decoded));
+        let reason =
+            reason.as_deref().unwrap_or("it is damaged or incomplete, or its schema has been deleted");
+        bail!(Coded(
+            ErrorCode::MissingMessage,
+            format!("cannot make a sample of message {}: {reason}", record.id)
+        ));
+    }
+    sample_line::print(decoded, Some(&record.subscription))
+}
+
 fn print_message(found: &QuarantinedMessage) {
-    let QuarantinedMessage { quarantined: record, message, missing } = found;
+    let QuarantinedMessage { quarantined: record, message, missing, decoded } = found;
     let mut table = Table::new(&["", &record.id]);
     table.pairs([
         ("topic", record.topic.clone()),
         ("subscription", record.subscription.clone()),
-        ("evaluated", format!("{} times", record.times)),
-        ("withheld since", output::format_time(record.since)),
+        ("evaluated", output::pluralize(record.times.into(), "time", "times")),
+        ("first failed at", output::format_time(record.since)),
         ("quarantined at", output::format_time(record.quarantined_at)),
         ("failure", record.kind.clone()),
         ("class", or_dash(&record.class)),
@@ -214,18 +244,32 @@ fn print_message(found: &QuarantinedMessage) {
     table.pairs(missing.clone().map(|missing| ("message", missing)));
     if let Some(message) = message {
         let MessageView { producer, sequence_id, publish_time, event_time, key, ordering_key, .. } = message;
+        // An older dead letter does not record these.
+        if !producer.is_empty() || *publish_time != 0 {
+            table.pairs([
+                ("producer", producer.clone()),
+                ("sequence id", sequence_id.to_string()),
+                ("published", output::format_time(*publish_time)),
+            ]);
+        }
+        let whole = decoded.messages.first();
         table.pairs([
-            ("producer", producer.clone()),
-            ("sequence id", sequence_id.to_string()),
-            ("published", output::format_time(*publish_time)),
             ("event time", event_time.map_or_else(|| "-".to_owned(), output::format_time)),
-            ("key", or_dash(key.as_deref().unwrap_or_default())),
+            ("key", or_dash(whole.map(message_search::key).or(key.as_deref()).unwrap_or_default())),
         ]);
         table.pairs(ordering_key.clone().map(|key| ("ordering key", key)));
         for (name, value) in &message.properties {
             table.row([format!("property {name}"), value.clone()]);
         }
-        table.pairs([("payload", payload_preview(message))]);
+        let schema = whole.and_then(|whole| decoded.schema_of(whole));
+        table.pairs(schema.map(|schema| ("schema", format!("{}, version {}", schema.kind, schema.version))));
+        let payload = whole.and_then(|whole| {
+            let text = message_search::payload(decoded, whole)?;
+            Some(format!("{} bytes: {}", whole.payload.len(), output::shorten(&text, MAX_PAYLOAD_CHARS)))
+        });
+        let undecodable = whole.and_then(|it| it.undecodable.clone()).filter(|_| payload.is_none());
+        table.pairs([("payload", payload.unwrap_or_else(|| payload_preview(message)))]);
+        table.pairs(undecodable.or_else(|| decoded.stopped.clone()).map(|reason| ("not decoded", reason)));
     }
     table.print();
 }

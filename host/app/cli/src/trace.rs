@@ -2,7 +2,7 @@
 
 use clap::Args;
 use weir_client::TraceOptions;
-use weir_client::admin::model::{Decision, TraceLine, TraceRecord, build_label};
+use weir_client::admin::model::{Decision, FilterVerdict, TraceLine, TraceRecord, build_label};
 
 use super::arguments;
 use super::global_options::GlobalOptions;
@@ -61,13 +61,13 @@ fn print(TraceLine { decision, lost }: &TraceLine) {
     }
     let Some(TraceRecord { topic, subscription, id, decision }) = decision else { return };
     let Decision { at, outcome, filters, reason } = decision;
-    let chain: Vec<String> = filters
-        .iter()
-        .map(|filter| {
-            format!("{} {} {}", filter.class, build_label(&filter.version, &filter.sha256), filter.said)
-        })
-        .collect();
-    let reason = reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let mut reason = reason.as_deref();
+    let mut chain = Vec::new();
+    for FilterVerdict { class, version, sha256, said, .. } in filters {
+        let cause = reason.take_if(|_| said == "failed").map(|reason| format!(": {reason}"));
+        chain.push(format!("{class} {} {said}{}", build_label(version, sha256), cause.unwrap_or_default()));
+    }
+    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
     let text =
         format!("{outcome:11} {id} {topic}, subscription {subscription}: {}{reason}", chain.join(", "));
     output::line(&format!("{} {text}", output::format_time(*at)));

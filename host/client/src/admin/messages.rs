@@ -14,6 +14,8 @@ pub struct MessageQuery<'a> {
     pub topic: &'a str,
     /// The maximum number of messages, from 1 to 10,000.
     pub count: u64,
+    /// The id of the only message to return, or of a batch.
+    pub message: Option<&'a str>,
     /// The key that a message must have.
     pub key: Option<&'a str>,
     /// Properties that it must have.
@@ -46,6 +48,7 @@ impl Admin {
     pub async fn messages(&self, query: &MessageQuery<'_>) -> Result<StoredMessages, AdminError> {
         let (count, properties) = (query.count.to_string(), join(query.properties));
         let mut pairs = vec![("topic", query.topic), ("count", &count), ("properties", &properties)];
+        pairs.extend(query.message.map(|id| ("message", id)));
         pairs.extend(query.role.map(|role| ("as", role)));
         pairs.extend(query.key.map(|key| ("key", key)));
         pairs.extend(query.payload.map(|text| ("payload", text)));

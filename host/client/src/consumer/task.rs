@@ -290,6 +290,7 @@ impl SubscribeSpec {
                 publish_time: message.publish_time(),
                 event_time: message.event_time(),
                 key: message.key().map(str::to_owned),
+                key_is_base64: message.key_is_base64(),
                 properties: properties.collect(),
                 payload: message.payload(),
                 source: self.source,

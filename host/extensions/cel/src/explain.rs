@@ -4,18 +4,13 @@ mod conditions;
 
 use weir_model::Explanation;
 use weir_schema::decode::{Budget, Selection, Value};
+use weir_types::filter::shown_values;
 use weir_types::message::ColumnMapping;
 use weir_types::{Cell, Field, Messages};
 
 use crate::compile::compile;
 use crate::evaluate::{Message, evaluate};
 use crate::program::{Input, Program, Source};
-
-/// Maximum number of values that are shown. The payload is decoded once for each.
-const MAX_VALUES: usize = 16;
-
-/// Maximum length of a value that is shown, in characters.
-const MAX_VALUE_CHARS: usize = 200;
 
 /// The conditions of an expression, compiled.
 pub(crate) struct Explainer(Vec<(String, Program)>);
@@ -70,12 +65,7 @@ fn read_values(program: &Program, message: Message<'_>) -> Vec<(String, String)>
             sources.push(source);
         }
     }
-    let shown = |source| {
-        let text = show(program, source, message).unwrap_or_else(|| "(missing)".to_owned());
-        let cut = text.char_indices().nth(MAX_VALUE_CHARS).map(|(end, _)| format!("{}…", &text[..end]));
-        (program.name_of(source), cut.unwrap_or(text))
-    };
-    sources.into_iter().take(MAX_VALUES).map(shown).collect()
+    shown_values(sources.into_iter().map(|source| (program.name_of(source), show(program, source, message))))
 }
 
 fn show(program: &Program, source: &Source, message: Message<'_>) -> Option<String> {

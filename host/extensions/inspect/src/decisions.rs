@@ -90,6 +90,11 @@ pub struct Decision {
 }
 
 impl Decision {
+    /// Returns the class of the filter that has decided, or "a filter" if that is unknown.
+    pub fn decider(&self) -> &str {
+        self.decided_by.and_then(|index| self.filters.get(index)).map_or("a filter", |it| it.class.as_str())
+    }
+
     /// Returns each filter's verdict: `accepted`, `rejected`, `rescheduled`, `failed` or `not-asked`.
     pub fn verdicts(&self) -> impl Iterator<Item = (&FilterVersion, &'static str)> {
         let turn = |i: usize| self.filters.get(i).and_then(|it| it.setting.as_ref()).map_or(i, |it| it.turn);
@@ -293,9 +298,17 @@ impl BatchRecord {
             _ => Some(usize::from(code >> KIND_BITS)),
         };
         let unreadable = self.unreadable.as_ref().map(ToString::to_string);
-        let reason = unreadable.or_else(|| failure.map(ToString::to_string));
+        let reason = unreadable.or_else(|| failure.map(|failure| reason_of(failure)));
         let (at, filters) = (self.at, Arc::clone(&self.filters));
         Decision { at, filters, outcome, decided_by, reason }
+    }
+}
+
+/// Leaves out the class of a filter that has failed, because the decision names it.
+fn reason_of(failure: &Failure) -> String {
+    match failure {
+        Failure::Failed { cause, .. } => cause.cause().to_string(),
+        other => other.to_string(),
     }
 }
 

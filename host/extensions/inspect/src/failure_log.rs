@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tracing::{debug, warn};
 use weir_filter::{Failure, OnFailure, Outcome, Pinned};
 use weir_pipeline::Indexes;
+use weir_runtime::log_failed_message;
 use weir_types::{MessagePosition, Position, QuarantineRow, TopicName};
 
 /// What the logs need to know about the entry of a task.
@@ -69,20 +70,21 @@ pub(crate) fn log_failures(
             Outcome::Discard(failure) => ("discard", failure),
         };
         // In the other cases the filter was not called, so the message is not at fault.
-        if !matches!(**failure, Failure::Failed { .. }) {
-            continue;
-        }
-        let Position { ledger, entry } = tag.position();
+        let Failure::Failed { class, identity, cause } = &**failure else { continue };
+        let position @ Position { ledger, entry } = tag.position();
         let index = indexes.stored_index(i).unwrap_or(i);
         if tag.failed_before().binary_search(&index).is_ok() {
             debug!(%topic, subscription, ledger, entry, index, %failure, "filter failed on a message again");
             continue;
         }
         let Some(suppressed) = FAILURE_LIMIT.lock().take(Instant::now()) else { continue };
+        let id = position.message_id(topic, Some(index));
         warn!(
-            %topic, subscription, ledger, entry, index, policy, %failure, suppressed,
+            %topic, subscription, %id, ledger, entry, index, policy, %failure, suppressed,
             "filter failed on a message"
         );
+        chain.log_context().enter();
+        log_failed_message(class.as_str(), &identity.version, &identity.sha256, &id, cause.cause());
     }
 }
 
@@ -95,9 +97,9 @@ pub fn log_quarantined<'a>(
     for (MessagePosition { position, index }, row) in rows {
         let Some(suppressed) = QUARANTINE_LIMIT.lock().take(Instant::now()) else { continue };
         let QuarantineRow { attempts, kind, class, reason, .. } = row;
-        let (ledger, entry) = (position.ledger, position.entry);
+        let (id, Position { ledger, entry }) = (position.message_id(topic, Some(index)), position);
         warn!(
-            %topic, subscription, ledger, entry, index, attempts, class, kind, reason, suppressed,
+            %topic, subscription, %id, ledger, entry, index, attempts, class, kind, reason, suppressed,
             "quarantined a message"
         );
     }
@@ -105,10 +107,11 @@ pub fn log_quarantined<'a>(
 
 /// Logs the final failures that a subscription without a quarantine has skipped.
 pub fn log_skipped(topic: &TopicName, subscription: &str, rows: &[(MessagePosition, QuarantineRow)]) {
-    for (MessagePosition { position: Position { ledger, entry }, index }, row) in rows {
+    for (MessagePosition { position, index }, row) in rows {
         let Some(suppressed) = QUARANTINE_LIMIT.lock().take(Instant::now()) else { continue };
+        let (id, Position { ledger, entry }) = (position.message_id(topic, Some(*index)), position);
         warn!(
-            %topic, subscription, ledger, entry, index, class = row.class, reason = row.reason, suppressed,
+            %topic, subscription, %id, ledger, entry, index, class = row.class, reason = row.reason, suppressed,
             "skipped a message that cannot be evaluated, because a non-durable subscription has no quarantine"
         );
     }

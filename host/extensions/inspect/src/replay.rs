@@ -111,6 +111,13 @@ pub trait EntrySource: Send {
     fn release(&mut self, _before: Position) {}
 }
 
+/// Entries in memory, in ascending order.
+impl EntrySource for Vec<StoredEntry> {
+    fn read(&mut self, from: Position, entries: usize, _: usize) -> Result<Vec<StoredEntry>, ToolError> {
+        Ok(self.iter().filter(|entry| entry.position >= from).take(entries).cloned().collect())
+    }
+}
+
 /// Reads the chunks that follow `entry`, if it is the first of several.
 pub(crate) fn following_chunks(
     source: &mut dyn EntrySource,
@@ -302,6 +309,11 @@ impl ReplayBatch {
         stored.into_iter()
     }
 
+    /// Returns the number of a row among the stored messages, of which required bindings may have left some out.
+    pub fn stored_row(&self, row: u32) -> u32 {
+        self.visible.as_ref().and_then(|visible| visible.get(row as usize)).map_or(row, |(row, _)| *row)
+    }
+
     /// Returns the position of each entry, and the number of its stored messages.
     pub fn entries(&self) -> impl Iterator<Item = (Position, usize)> {
         self.entries.iter().map(|(position, decoded)| (*position, decoded.len()))
@@ -325,8 +337,7 @@ impl Viewable for ReplayBatch {
     }
 
     fn location(&self, row: u32) -> MessageLocation {
-        let row =
-            self.visible.as_ref().and_then(|visible| visible.get(row as usize)).map_or(row, |(row, _)| *row);
+        let row = self.stored_row(row);
         let lengths =
             self.entries.iter().map(|(_, decoded)| u32::try_from(decoded.len()).unwrap_or(u32::MAX));
         let at = locate_row(lengths, row).map(|(entry, index)| {
@@ -371,12 +382,7 @@ fn message_location(context: &SubscriptionContext, at: Option<(Position, Option<
 }
 
 fn id(topic: &TopicName, at: Option<(Position, Option<u32>)>) -> String {
-    let partition = topic.partition().map_or(-1, i64::from);
-    match at {
-        Some((Position { ledger, entry }, None)) => format!("{ledger}:{entry}:{partition}"),
-        Some((Position { ledger, entry }, Some(index))) => format!("{ledger}:{entry}:{partition}:{index}"),
-        None => "?".to_owned(),
-    }
+    at.map_or_else(|| "?".to_owned(), |(position, index)| position.message_id(topic, index))
 }
 
 #[cfg(test)]

@@ -161,6 +161,12 @@ pub fn log_about_version(class: &str, version: &str, sha256: &str, text: &str) {
     }
 }
 
+/// Adds a line to a class's log that names a message on which it has failed. The caller writes to the server's log.
+pub fn log_failed_message(class: &str, version: &str, sha256: &str, id: &str, cause: &dyn std::fmt::Display) {
+    let source = LogSource::new(class, version).with_digest(sha256);
+    LOG_BUFFER.append(&source, WARN, &format!("failed on message {id}: {cause}"), Instant::now());
+}
+
 /// Closes expired rate-limit windows and reports their dropped lines. Call this about once a second, because
 /// a class that hit its limit may never log again.
 pub(crate) fn close_windows() {

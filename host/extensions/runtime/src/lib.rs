@@ -34,7 +34,7 @@ pub use artifact::{
 pub use child::run_child_task;
 pub use guest_log::{
     CapturedLine, LogCapture, LogContext, LogLagged, LogMetrics, in_shadow_mode, last_lines, lines_after,
-    log_about_version, log_failure, log_metrics, take_failure_reasons, take_last_warning,
+    log_about_version, log_failed_message, log_failure, log_metrics, take_failure_reasons, take_last_warning,
     with_confidential_log,
 };
 pub use limits::{Grant, Grants, Limits, SharedLimits};

@@ -109,6 +109,19 @@ pub trait MessageFilter: Send {
     }
 }
 
+/// Prepares named values for an explanation: the first few, each cut to a readable length. `None` is a missing value.
+pub fn shown_values(values: impl Iterator<Item = (String, Option<String>)>) -> Vec<(String, String)> {
+    /// The payload may be decoded once for each.
+    const MAX_VALUES: usize = 16;
+    const MAX_VALUE_CHARS: usize = 200;
+    let shown = |(name, text): (String, Option<String>)| {
+        let text = text.unwrap_or_else(|| "(missing)".to_owned());
+        let cut = text.char_indices().nth(MAX_VALUE_CHARS).map(|(end, _)| format!("{}…", &text[..end]));
+        (name, cut.unwrap_or(text))
+    };
+    values.take(MAX_VALUES).map(shown).collect()
+}
+
 /// A failed call into an extension. It must never be treated as a reject or as an empty listing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}: {reason}")]
@@ -148,6 +161,11 @@ impl CallFailure {
     /// Creates a failure.
     pub fn new(kind: CallFailureKind, reason: impl Into<Reason>) -> Self {
         Self { kind, reason: reason.into(), backtrace: None }
+    }
+
+    /// Returns the text that follows the word "failed". It leaves out the kind of a plain error.
+    pub fn cause(&self) -> &dyn std::fmt::Display {
+        if self.kind == CallFailureKind::Error { &self.reason } else { self }
     }
 
     /// Returns the failure of a later call to the instance that failed with this one.

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::TopicName;
+
 /// Position of an entry. Positions are ordered by write order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
@@ -21,6 +23,12 @@ impl Position {
     /// Returns the position of a ledger's first entry.
     pub const fn start_of(ledger: u64) -> Self {
         Self { ledger, entry: 0 }
+    }
+
+    /// Returns the id of a message in this entry, as Pulsar's clients print it: ledger, entry, partition and any batch index.
+    pub fn message_id(self, topic: &TopicName, index: Option<u32>) -> String {
+        let index = index.map(|index| format!(":{index}")).unwrap_or_default();
+        format!("{}:{}:{}{index}", self.ledger, self.entry, topic.partition().map_or(-1, i64::from))
     }
 }
 

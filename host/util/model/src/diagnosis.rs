@@ -56,6 +56,9 @@ pub struct MessageDiagnosis {
     /// may not read it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub explanations: Vec<Explanation>,
+    /// One for each extension with payload paths that the message reaches now. Empty in the same cases.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<PathValues>,
     /// The versions of tables that the recorded decisions used, and the lookups that the filters make now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<crate::TableRead>,
@@ -163,4 +166,19 @@ pub struct Explanation {
     #[doc(hidden)]
     #[serde(skip)]
     pub lookups: Vec<crate::TableRead>,
+    /// What an extension reads instead of `values`. The server moves it to [`MessageDiagnosis::paths`].
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub paths: Option<PathValues>,
+}
+
+/// What an extension reads from a message through the payload paths that it declares.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+pub struct PathValues {
+    /// The class name.
+    pub class: String,
+    /// Pairs of a path and the start of its value.
+    pub values: Vec<(String, String)>,
 }

@@ -37,7 +37,7 @@ pub use audit::AuditRecord;
 pub use binding::{Binding, Filter};
 pub use candidate::{ComparedVersion, Cost, Diff, Difference, FailureKind, ReplayEvent, VerdictDifference};
 pub use diagnosis::{
-    Decision, Explanation, FilterVerdict, MessageDiagnosis, Reevaluation, TraceLine, TraceRecord,
+    Decision, Explanation, FilterVerdict, MessageDiagnosis, PathValues, Reevaluation, TraceLine, TraceRecord,
 };
 pub use error::{ERROR_CODE_HEADER, ErrorCode, Problem, Refusal};
 pub use extension::{

@@ -29,7 +29,7 @@ pub struct StoredMessages {
     pub required: Vec<String>,
     /// The number of messages that were left out because those bindings reject them or fail on them.
     pub withheld: u64,
-    /// The limit that ended the search early, if any.
+    /// Why the search ended early, if it did.
     pub stopped: Option<String>,
 }
 

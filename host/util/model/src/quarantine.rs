@@ -63,6 +63,9 @@ pub struct QuarantinedMessage {
     pub message: Option<MessageView>,
     /// The reason why the content is unavailable.
     pub missing: Option<String>,
+    /// The whole message, decoded and with its schemas, as a search returns it. It has no message if its entry cannot be
+    /// read.
+    pub decoded: crate::StoredMessages,
 }
 
 /// The content of a message, prepared for display.
@@ -70,7 +73,7 @@ pub struct QuarantinedMessage {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct MessageView {
-    /// The producer name.
+    /// The producer name. Empty if a dead letter does not record it, and then the next two fields are 0.
     pub producer: String,
     /// The producer's sequence id.
     pub sequence_id: u64,

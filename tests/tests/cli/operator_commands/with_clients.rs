@@ -94,6 +94,7 @@ pub(crate) fn check_messages(site: &Site) {
     let id = table.lines().nth(1).unwrap().split(' ').next().unwrap();
     assert!(id.ends_with(":0:2"), "{table}");
     assert_eq!(site.json(&format!("message why {topic} {id} -s keep"))["stored"], true);
+    check_peek_by_id(site, &topic, id);
     site.refuses(&format!("message peek {topic}x"), "does not exist");
     site.refuses(&format!("message peek {topic} -n 10001"), "expected 1 to 10000");
 
@@ -111,6 +112,50 @@ pub(crate) fn check_messages(site: &Site) {
         (&json!(0), &json!("AVRO"))
     );
     assert!(site.run(&format!("message peek {typed}"), 0).contains(r#"{"amount":7}"#));
+    check_sample_and_paths(site, &typed, found["messages"][0]["id"].as_str().unwrap());
+}
+
+/// `id` is that of `m14`, the third message of a batch on partition 0.
+fn check_peek_by_id(site: &Site, topic: &str, id: &str) {
+    let peek =
+        |arguments: &str| each(&site.json(&format!("message peek {arguments}"))["messages"], "payload");
+    let entry = id.strip_suffix(":0:2").unwrap();
+    assert_eq!(peek(&format!("{topic} {id}")), json!(["m14"]));
+    assert_eq!(peek(&format!("{topic}-partition-0 {entry}:-1:2")), json!(["m14"]));
+    assert_eq!(peek(&format!("{topic} {entry}:0")), json!(["m12", "m13", "m14", "m15"]));
+    site.refuses(&format!("message peek {topic} {entry}"), "has 2 partitions, but message ID");
+    site.refuses(&format!("message peek {topic} {entry}:0:4"), "the topic does not store it");
+
+    // The index is the producer's, even if a required binding hides earlier messages of the batch.
+    site.run(&format!("filter bind --required hide-k12 --topic {topic} --cel key!='k12'"), 0);
+    assert_eq!(peek(&format!("{topic} {id} --as analyst")), json!(["m14"]));
+    site.refuses(
+        &format!("message peek {topic} {entry}:0:0 --as analyst --as-sample"),
+        "a required binding hides it",
+    );
+    site.run("filter unbind --required hide-k12", 0);
+}
+
+/// `id` is that of an Avro message whose amount is 7.
+fn check_sample_and_paths(site: &Site, topic: &str, id: &str) {
+    const CLASS: &str = "demo.Amount";
+    let (artifact, directory) =
+        (artifacts::rejecting_with_path(CLASS, "amount"), site.weir.home().directory());
+    let [filter, samples] = ["amount.wasm", "samples.jsonl"].map(|name| directory.join(name));
+    let sample = site.run(&format!("message peek {topic} {id} --as-sample"), 0);
+    assert!(sample.contains(r#""payload":{"amount":7}"#), "{sample}");
+    std::fs::write(&filter, &artifact).unwrap();
+    std::fs::write(&samples, sample).unwrap();
+    let tried = site.run(&format!("try {} --input {}", filter.display(), samples.display()), 0);
+    assert!(tried.starts_with("line 1  reject  {\"amount\":7}\n    payload.amount = 7\n"), "{tried}");
+
+    let _ = site.weir.register(CLASS, &artifact).ok();
+    let shown = site.run(&format!("extension show {CLASS}"), 0);
+    assert!(shown.lines().any(|line| line.split_whitespace().eq(["reads", "payload.amount"])), "{shown}");
+    site.weir.bind(topic, "keep", CLASS, &Value::Null, "withhold");
+    let why = format!("message why {topic} {id} -s keep");
+    assert_eq!(site.json(&why)["paths"], json!([{ "class": CLASS, "values": [["payload.amount", "7"]] }]));
+    assert!(site.run(&why, 0).contains("demo.Amount now reads:\n    payload.amount = 7\n"));
 }
 
 pub(crate) fn check_subscriptions(site: &Site) {

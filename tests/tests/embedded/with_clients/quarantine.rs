@@ -142,6 +142,10 @@ fn poison_messages_are_quarantined_shown_released_and_dropped() {
         (&shown["message"]["size"], &shown["message"]["payload-encoding"]),
         (&json!(4), &json!("text"))
     );
+    let sample = json_of(&weir, &["quarantine", "show", "poison", &sent[500], "-s", "s", "--as-sample"]);
+    let mut peeked = json_of(&weir, &["message", "peek", "poison", &sent[500], "--as-sample"]);
+    peeked["subscription"] = json!("s");
+    assert_eq!((&sample["payload"], &sample), (&json!("m500"), &peeked));
     let shown = run(&weir, &["quarantine", "show", "poison", &sent[500], "-s", "s"], 0);
     for part in ["property n", "500", "4 bytes: m500", "4 times", "sha256", CLASS] {
         assert!(shown.contains(part), "{part} is not in {shown}");

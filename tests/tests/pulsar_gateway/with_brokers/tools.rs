@@ -171,6 +171,11 @@ fn quarantine_collapses_duplicates_and_drops_them_together() {
     assert_eq!(fields.map(|field| column([&shown], field).concat()), expected, "{shown}");
     assert_eq!((&shown["times"], &shown["message"]["properties"]), (&json!(2), &json!({ "do": "error" })));
     assert!(shown["reason"].as_str().unwrap().contains(FAILURE), "{shown}");
+    let original = json(weir, &["message", "peek", &topic, failed[1]])["messages"][0].take();
+    for field in ["producer", "sequence-id", "publish-time"] {
+        assert_eq!(shown["message"][field], original[field], "{field}");
+    }
+    assert_eq!(shown["decoded"]["messages"], json!([original]));
     let entry = failed[0].strip_suffix(":1").unwrap();
     check_fails(weir, &["quarantine", "show", &topic, entry, "-s", "s"], &failed.join(", "));
     check_fails(weir, &["quarantine", "show", &topic, &ids[0], "-s", "s"], "is not quarantined");
@@ -224,6 +229,8 @@ fn quarantine_separates_subscriptions_and_joins_chunks_and_partitions() {
     check_fails(weir, &["quarantine", "show", &partitions[0], second, "-s", "c"], "has no partition 1");
     let ids = quarantined_ids(weir, &[&chunked]);
     assert_eq!(ids.len(), 1, "{ids:?}");
+    let sample = json(weir, &["quarantine", "show", &chunked, &ids[0], "-s", "b-c", "--as-sample"]);
+    assert!(sample["payload"] == "x".repeat(150_000), "the sample should have all chunks");
 
     let dropped = json(weir, &["quarantine", "drop", &chunked, &ids[0], "-s", "b-c"]);
     assert_eq!((dropped, backlog()), (json!({ "messages": 1 }), 2));

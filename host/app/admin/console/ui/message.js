@@ -46,7 +46,7 @@ export function messageContent(message) {
   const isCut = message["payload-is-cut"] || text.length > MAX_SHOWN_CHARS;
   return [
     facts({
-      Published: time(message["publish-time"]),
+      Published: message["publish-time"] > 0 && time(message["publish-time"]),
       Producer: message.producer,
       Key: key && code(key),
       Properties: chips(message.properties),

@@ -8,10 +8,12 @@ use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
-use weir_broker::{Broker, BrokerError, MAX_QUARANTINE_PAGE, Measured, PolicyScope, Retention};
+use weir_broker::{
+    Broker, BrokerError, DeliveryState, MAX_QUARANTINE_PAGE, Measured, PolicyScope, Retention,
+};
 use weir_inspect::{
-    BacklogAnalysis, Diagnosis, Inspector, NoRetention, Positions, Replay, Start, SubscriptionRoles,
-    ToolError,
+    BacklogAnalysis, Decision, Diagnosis, Inspector, NoRetention, Positions, Replay, Start,
+    SubscriptionRoles, ToolError,
 };
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayStatus;
@@ -286,10 +288,17 @@ impl Backend for EmbeddedBackend {
                 true => Some(topic.reevaluate(subscription, position, index).await?),
                 false => None,
             };
+            let reason = match (&found.state, found.decisions.first().map(Decision::decider)) {
+                (DeliveryState::Rejected, Some(class)) => format!("was rejected by {class}"),
+                (DeliveryState::Discarded, Some(class)) => {
+                    format!("was discarded, because {class} failed on it")
+                }
+                (state, _) => state.to_string(),
+            };
             let diagnosis = Diagnosis {
                 index: index.filter(|_| found.messages > 1).or(message.index),
                 state: found.state.as_str(),
-                reason: found.state.to_string(),
+                reason,
                 is_stored: found.entry.is_some(),
                 filters: found.filters,
                 decisions: found.decisions,

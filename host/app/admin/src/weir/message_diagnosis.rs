@@ -12,7 +12,7 @@ use weir_plan::tables::tenant_of;
 use weir_rocketmq::server::is_message_id as is_rocketmq_id;
 use weir_table::TableName;
 use weir_types::access::Permission;
-use weir_types::{ClassName, TopicName};
+use weir_types::{ClassName, Field, Key, TopicName};
 
 use super::quarantine::MessageId;
 use crate::http::access::Access;
@@ -69,8 +69,9 @@ async fn diagnose(
         diagnosis = evaluated;
     }
     let mut explanations = std::mem::take(&mut diagnosis.explanations);
-    let can_explain =
-        !diagnosis.tables.is_empty() || diagnosis.filters.iter().any(|class| class == "weir.Cel");
+    let can_explain = !diagnosis.tables.is_empty()
+        || diagnosis.filters.iter().any(|class| class == "weir.Cel")
+        || declares_paths(&admin, &params, &diagnosis);
     // An explanation quotes the message and the expression, so it needs the rights for both.
     if !sees_originals
         || !access.has(&Permission::TenantAdmin(params.topic.namespace().tenant().to_owned())).await?
@@ -90,8 +91,23 @@ async fn diagnose(
     if own.len() == count && !admin.authenticator.is_read_only(&access.caller) {
         diagnosis.tables.extend(own);
     }
+    let paths = explanations.iter_mut().filter_map(|it| it.paths.take()).collect();
     explanations.retain(|it| !it.expression.is_empty());
-    Ok(Json(MessageDiagnosis { explanations, ..diagnosis }))
+    Ok(Json(MessageDiagnosis { explanations, paths, ..diagnosis }))
+}
+
+/// Returns whether an extension of the subscription is known to declare payload paths. Calls no extension.
+fn declares_paths(admin: &Admin, params: &DiagnosisParams, diagnosis: &MessageDiagnosis) -> bool {
+    let MessageDiagnosis { topic, subscription, .. } = diagnosis;
+    let activity = match is_rocketmq_id(&params.message) {
+        true => admin.bindings.group_activity(topic, subscription),
+        false => admin.bindings.activity(&params.topic, subscription),
+    };
+    let classes = admin.extensions.snapshot();
+    activity.into_iter().flat_map(|it| it.filters).any(|FilterRef { class, config }| {
+        let configured = classes.cached(&Key::installed(class), config.as_ref());
+        configured.is_some_and(|it| Field::paths(it.fields()).next().is_some())
+    })
 }
 
 async fn find(
@@ -187,6 +203,7 @@ fn to_model(
         remembered_since: diagnosis.oldest_decision_at,
         again: diagnosis.reevaluation.map(reevaluation_model),
         explanations,
+        paths: Vec::new(),
         tables: diagnosis.decisions.iter().flat_map(table_versions).collect(),
     }
 }

@@ -6,8 +6,8 @@ use axum::Json;
 use memchr::memmem::Finder;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_filter::{MessageLocation, Viewable as _};
-use weir_inspect::{ReplayBatch, ToolError};
+use weir_filter::{MessageLocation, Viewable as _, Worker};
+use weir_inspect::{Replay, ReplayBatch, ToolError};
 use weir_model::{MessageSchema, StoredMessage, StoredMessages};
 use weir_plan::reader::Reader;
 use weir_plan::recent::{Item, MAX_BYTES, Scan, number, with_view};
@@ -67,16 +67,50 @@ async fn search(
         index: params.message.as_ref().and_then(|id| id.index),
     };
     let topics = match &params.message {
-        Some(id) => vec![id.topic_in_cluster(&params.topic)?],
+        Some(id) => {
+            vec![id.topic_among(&params.topic, admin.backend().partition_count(&params.topic).await?)?]
+        }
         None => admin.backend().partitions(&params.topic).await?,
     };
     let reader = Reader { as_role: params.role, ..Reader::new(access.requester()) };
     let required = reader.policy(&params.topic).await?.names().map(ToString::to_string).collect();
     let scan = Scan { topics, count, entry: params.message.map(|id| id.position), reader: Some(reader) };
     let mut recent = scan.run(&admin.instance(), move |_, batch| search.select(batch)).await?;
+    let mut response = with_schemas(recent.take());
+    (response.scanned, response.unreadable, response.stopped) =
+        (recent.scanned, recent.unreadable, recent.stopped);
+    (response.required, response.withheld) = (required, recent.withheld);
+    Ok(Json(response))
+}
+
+/// Returns one message of a replay's first entry, as a search by the same caller would.
+pub(super) async fn read_one(
+    access: &Access,
+    topic: &TopicName,
+    replay: Replay,
+    index: u32,
+) -> ApiResult<StoredMessages> {
+    let mut replay = replay.restricted(Reader::new(access.requester()).chain(topic).await?);
+    let search = Search {
+        key: None,
+        properties: BTreeMap::new(),
+        payload: Finder::new("").into_owned(),
+        count: 1,
+        index: Some(index),
+    };
+    let read = move |_: &mut Worker| {
+        let items = replay.read()?.map(|batch| search.select(&batch)).transpose()?.unwrap_or_default();
+        let mut found = with_schemas(items.into_iter().map(|item| item.value).collect());
+        (found.unreadable, found.withheld) = (replay.unreadable(), replay.withheld());
+        Ok::<_, ToolError>(found)
+    };
+    Ok(access.admin.instance().scans.run(read).await?)
+}
+
+fn with_schemas(found: Vec<Found>) -> StoredMessages {
     let (mut response, mut schemas, mut newest) =
         (StoredMessages::default(), BTreeMap::new(), FormatSpec::default());
-    for (message, spec) in recent.take() {
+    for (message, spec) in found {
         schemas.extend(message.schema_version.zip(spec.writer.clone()));
         response.messages.push(message);
         newest = spec;
@@ -85,10 +119,7 @@ async fn search(
     response.has_moved_fields = newest.has_moved_fields;
     response.latest_schema = newest.latest.map(|schema| schema_model(-1, &schema));
     response.payload_settings = newest.settings.as_deref().map(settings_model);
-    (response.scanned, response.unreadable, response.stopped) =
-        (recent.scanned, recent.unreadable, recent.stopped);
-    (response.required, response.withheld) = (required, recent.withheld);
-    Ok(Json(response))
+    response
 }
 
 fn schema_model(version: i64, Schema { kind, data, properties }: &Schema) -> MessageSchema {
@@ -115,7 +146,7 @@ struct Search {
     properties: BTreeMap<String, String>,
     payload: Finder<'static>,
     count: usize,
-    /// The index within a batch.
+    /// The index within a stored batch, which is then the only entry.
     index: Option<u32>,
 }
 
@@ -126,7 +157,7 @@ impl Search {
         with_view(batch, &fields, |view| {
             let rows =
                 (0..).zip(batch.properties()).map(|(index, properties)| Row { view, index, properties });
-            let matches: Vec<Row<'_>> = rows.filter(|row| self.matches(row)).collect();
+            let matches: Vec<Row<'_>> = rows.filter(|row| self.matches(batch, row)).collect();
             let (mut items, mut total) = (Vec::new(), 0);
             for row in matches.iter().rev().take(self.count) {
                 let value = row.decode(row.message(batch.location(row.index)));
@@ -142,9 +173,9 @@ impl Search {
         })
     }
 
-    fn matches(&self, row: &Row<'_>) -> bool {
+    fn matches(&self, batch: &ReplayBatch, row: &Row<'_>) -> bool {
         let property = |name: &str| row.properties.iter().rfind(|pair| pair.0 == name).map(|pair| pair.1);
-        self.index.is_none_or(|index| index == row.index)
+        self.index.is_none_or(|index| index == batch.stored_row(row.index))
             && self.key.as_deref().is_none_or(|key| row.cell(&Field::Key) == Cell::Text(key))
             && self.properties.iter().all(|(name, value)| property(name) == Some(value))
             && self.payload.find(row.view.payload(row.index).map_or(&[], |payload| payload)).is_some()

@@ -9,28 +9,29 @@ use futures_util::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_broker::MAX_QUARANTINE_PAGE;
+use weir_inspect::Replay;
 use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
 use weir_types::TopicName;
 
 pub(crate) use self::embedded::topic_of_message;
 pub(crate) use self::id::MessageId;
 use self::id::PageCursor;
+use super::message_search::read_one;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get, post};
 use crate::{Admin, Shared};
 
+/// A message that is not decoded yet. If it can be, also a replay of its entry, and its index there.
+type Shown = (QuarantinedMessage, Option<(Replay, u32)>);
+
 /// The quarantine of one mode.
 pub(crate) trait Quarantine: Send + Sync {
     /// Lists a page of `page_size` messages across all partitions, for one subscription or for all.
     fn list(&self, params: ListParams, page_size: usize) -> BoxFuture<'_, ApiResult<QuarantinePage>>;
 
-    fn show<'a>(
-        &'a self,
-        admin: &'a Admin,
-        params: ShowParams,
-    ) -> BoxFuture<'a, ApiResult<QuarantinedMessage>>;
+    fn show<'a>(&'a self, admin: &'a Admin, params: ShowParams) -> BoxFuture<'a, ApiResult<Shown>>;
 
     /// Releases messages to their subscription, or to a topic. `force` allows a topic that could repeat or reveal them.
     fn release<'a>(
@@ -146,7 +147,16 @@ async fn show(
 ) -> ApiResult<Json<QuarantinedMessage>> {
     access.require_originals(&params.topic).await?;
     let refusal = access.requester().refusal_of_copies(&params.topic).await?;
-    let message = admin.backend().quarantine().show(&admin, params).await?;
+    let (mut message, source) = admin.backend().quarantine().show(&admin, params).await?;
+    if let Some((replay, index)) = source {
+        // The record is useful even while the schemas cannot be read.
+        match read_one(&access, &TopicName::new(&message.quarantined.topic)?, replay, index).await {
+            Ok(decoded) => message.decoded = decoded,
+            Err(error) => message.decoded.stopped = Some(error.reason),
+        }
+        // A dead letter is no longer in its batch.
+        message.decoded.messages.iter_mut().for_each(|it| it.id.clone_from(&message.quarantined.id));
+    }
     match refusal
         .filter(|_| serde_json::json!(message).to_string().contains(weir_types::message::SOURCE_PROPERTY))
     {

@@ -44,7 +44,7 @@ fn identity(extension: &Extension, details: &Value) -> Vec<Row> {
         (!crc32.is_empty()).then(|| format!("crc32 {crc32}")),
     ]);
     let code = join([
-        details["code"].as_str().filter(|code| code != form).map(str::to_owned),
+        details["code"].as_str().filter(|code| code != form).map(|code| code_text(code).to_owned()),
         micros(&details["counts"]["compile-micros"]).map(|time| format!("loaded in {time}")),
         details["code-note"].as_str().map(str::to_owned),
     ]);
@@ -59,6 +59,15 @@ fn identity(extension: &Extension, details: &Value) -> Vec<Row> {
         ("sha256", sha256.clone()),
         ("code", code),
     ]
+}
+
+/// Names a component's code by its quality instead of its compiler.
+fn code_text(code: &str) -> &str {
+    match code {
+        "winch" => "not optimized yet",
+        "cranelift" => "optimized",
+        other => other,
+    }
 }
 
 /// Returns a configuration as one line, which is shortened if it is long.
@@ -77,12 +86,16 @@ fn replaced_config(replaced: &Value) -> Row {
     (name, format!("{label}, replaced at {until}: {}", config_text(&replaced["config"])))
 }
 
+fn config_source(set_by: &str) -> &'static str {
+    if set_by == "file" { "set in the configuration file" } else { "set through the API" }
+}
+
 fn settings(details: &Value) -> Vec<Row> {
     let config = match (details.get("config"), details["config-set-by"].as_str()) {
         (None, _) => String::new(),
         (Some(Value::Null), None) => "none (defaults to {})".to_owned(),
-        (Some(Value::Null), Some(by)) => format!("hidden (set by {by})"),
-        (Some(config), Some(by)) => format!("{} (set by {by})", config_text(config)),
+        (Some(Value::Null), Some(by)) => format!("hidden ({})", config_source(by)),
+        (Some(config), Some(by)) => format!("{} ({})", config_text(config), config_source(by)),
         (Some(config), None) => config_text(config),
     };
     let names = |key: &str| items(&details[key]).iter().map(text).collect::<Vec<_>>().join(", ");

@@ -1,11 +1,11 @@
-//! JSON input lines, as `weir produce --json` and `weir try` read them.
+//! JSON lines, as `weir produce --json` and `weir try` read them.
 
 use anyhow::{Context as _, anyhow, bail};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 /// Bytes given as a string, or as any other JSON value, which stands for its own text. Even `null` is a value.
@@ -39,6 +39,22 @@ impl Content {
                 .into(),
             (Some(json), None) => weir_text::json::compact(json).into(),
         }))
+    }
+}
+
+/// A payload in the output, under a key that says whether it is text.
+#[derive(PartialEq, Eq, Serialize)]
+pub(crate) enum Payload {
+    #[serde(rename = "payload")]
+    Text(String),
+    #[serde(rename = "payload-base64")]
+    Base64(String),
+}
+
+impl Payload {
+    pub(crate) fn new(bytes: &[u8]) -> Self {
+        str::from_utf8(bytes)
+            .map_or_else(|_| Self::Base64(STANDARD.encode(bytes)), |text| Self::Text(text.to_owned()))
     }
 }
 

@@ -46,6 +46,8 @@ pub(super) struct Outcome {
     pub(super) failure: Option<CallFailure>,
     pub(super) logs: Vec<CapturedLine>,
     pub(super) explanation: Option<Explanation>,
+    /// The paths that the extension declares, with their values.
+    pub(super) paths: Vec<(String, String)>,
     /// The active time of the call, or `None` if the whole call failed.
     pub(super) duration: Option<Duration>,
     pub(super) excess: Excess,
@@ -163,7 +165,7 @@ impl Evaluator {
                     let reason = take_last_warning();
                     CallFailure::new(
                         CallFailureKind::Error,
-                        reason.unwrap_or_else(|| "the filter logged no reason".into()),
+                        reason.unwrap_or_else(|| "the filter returned an error without a reason".into()),
                     )
                 });
                 (verdicts[0], failure, Some(duration))
@@ -188,6 +190,7 @@ impl Evaluator {
             failure,
             logs,
             explanation,
+            paths: batch.messages.path_values(0, self.filter.fields()),
             duration,
             excess,
         })

@@ -19,7 +19,7 @@ use super::sample::{Expected, Origin, Sample, VerdictName};
 use super::transform::Content;
 use super::{LocalExtension, advice, divert_stdout};
 use crate::failure::Coded;
-use crate::message::explanation_lines;
+use crate::message::{explanation_lines, value_lines};
 use crate::output::{self, Format};
 
 /// A call to native code counts as hung once it has exceeded its deadline by this much.
@@ -53,6 +53,8 @@ struct MessageResult<'a> {
     failure: Option<Failure>,
     #[serde(skip_serializing_if = "Option::is_none")]
     explanation: Option<Explanation>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    paths: Vec<(String, String)>,
     nanos_per_message: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     advice: Vec<String>,
@@ -84,12 +86,12 @@ pub(super) async fn run(
     }
     let cost = match cost {
         Ok(Some(Cost { per_message, evaluations, batch_size })) => format!(
-            "{} per message (time in filter calls; mean of {evaluations} evaluations in batches of {batch_size})",
+            "{} per message in the extension, over {evaluations} evaluations in batches of {batch_size}",
             output::format_duration(per_message)
         ),
         Ok(None) => "not measured, because every message failed".to_owned(),
         Err(failure) => {
-            format!("not measured, because messages that pass alone failed as a batch ({failure})")
+            format!("not measured, because the messages pass alone but fail in a batch: {}", failure.cause())
         }
     };
     report::print_summary(extension, &totals(&results, kind), &cost, format);
@@ -166,6 +168,7 @@ impl<'a> MessageResult<'a> {
             logs: outcome.logs,
             failure: outcome.failure.map(Failure::from),
             explanation: outcome.explanation,
+            paths: outcome.paths,
             nanos_per_message: per_message.and_then(|time| time.as_nanos().try_into().ok()),
             advice,
         }
@@ -190,7 +193,7 @@ impl<'a> MessageResult<'a> {
             }
         }
         if self.other_batch_output {
-            report::print_detail("in a batch", "another output, which depends on more than this message");
+            report::print_detail("in a batch", "the output differs, so it depends on more than this message");
         }
         report::print_details(&self.logs, self.failure.as_ref());
         // An accepted message is explained only if it is a surprise.
@@ -201,10 +204,13 @@ impl<'a> MessageResult<'a> {
                 .iter()
                 .for_each(|line| output::line_if_open(&format!("    {line}")));
         }
+        if self.verdict != VerdictName::Accept || self.matches == Some(false) {
+            value_lines(&self.paths).for_each(|line| output::line_if_open(&format!("    {line}")));
+        }
         if let Some(verdict) = self.batch_verdict {
             report::print_detail(
                 "in a batch",
-                &format!("{verdict}; the verdict depends on more than this message"),
+                &format!("{verdict}, so the verdict depends on more than this message"),
             );
         }
         if let (Some(expected), Some(false)) = (self.expect, self.matches) {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use weir_model::build_label;
 use weir_runtime::{CapturedLine, LogCapture};
 use weir_text::Reason;
-use weir_types::{Backtrace, CallFailure};
+use weir_types::{Backtrace, CallFailure, CallFailureKind};
 
 use super::LocalExtension;
 use super::sample::Origin;
@@ -56,7 +56,8 @@ pub(super) fn print_details(logs: &[CapturedLine], failure: Option<&Failure>) {
     let is_reason = |line: &CapturedLine| failure.is_some_and(|failure| failure.reason == line.text);
     logs.iter().filter(|line| !is_reason(line)).for_each(|line| print_detail(line.level, &line.text));
     if let Some(Failure { kind, reason, backtrace, hint }) = failure {
-        print_detail(&format!("failure ({kind})"), reason);
+        let is_plain = *kind == CallFailureKind::Error.as_str();
+        print_detail(&if is_plain { "failed".to_owned() } else { format!("failed ({kind})") }, reason);
         match backtrace.as_deref() {
             None => {}
             Some([]) => print_detail("backtrace", Backtrace::UNAVAILABLE),
@@ -93,7 +94,7 @@ pub(super) fn print_summary(extension: &LocalExtension, totals: &str, cost: &str
     ));
     print(&format!("cost: {cost}"));
     if info.code == "winch" {
-        print("this was unoptimized code; --optimize measures the faster code that a server switches to");
+        print("this code was not optimized; add --optimize to measure its cost in a server");
     }
 }
 

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use weir_client::Admin;
 use weir_client::admin::MessageQuery;
 use weir_host::unstable::{Delivery, MessageFields, RocketmqFields};
-use weir_model::ErrorCode;
+use weir_model::{ErrorCode, StoredMessages};
 use weir_schema::decode::{Format, FormatSpec, PayloadSettings, avro_from_json};
 use weir_schema::{Schema, SchemaKind};
 use weir_types::{Field, Messages, Rewrite, TopicName};
@@ -116,6 +116,8 @@ struct SampleLine {
     tombstone: bool,
     key: Option<String>,
     key_base64: Option<String>,
+    /// As `weir consume` marks a key.
+    key_is_base64: bool,
     ordering_key: Option<Content>,
     ordering_key_base64: Option<String>,
     topic: Option<TopicName>,
@@ -130,8 +132,12 @@ struct SampleLine {
     schema_definition_base64: Option<String>,
     schema_properties: BTreeMap<String, String>,
     schema_version: Option<i64>,
-    /// The definition of the topic's latest schema, which has the same type.
+    /// With its own type, the topic's latest schema takes nothing from the message's.
+    latest_schema_type: Option<SchemaKind>,
     latest_schema_definition: Content,
+    latest_schema_definition_base64: Option<String>,
+    latest_schema_properties: Option<BTreeMap<String, String>>,
+    has_moved_fields: bool,
     subscription: Option<String>,
     subscription_properties: BTreeMap<String, String>,
     consumer: Option<String>,
@@ -169,8 +175,13 @@ fn parse_line(
         .schema_definition
         .unwrap_or_default()
         .or_base64(line.schema_definition_base64, "schema-definition")?;
-    let latest = line.latest_schema_definition.or_base64(None, "latest-schema-definition")?;
-    let has_details = definition.is_some() || latest.is_some() || !line.schema_properties.is_empty();
+    let latest_definition = line
+        .latest_schema_definition
+        .or_base64(line.latest_schema_definition_base64, "latest-schema-definition")?;
+    let has_latest_details = latest_definition.is_some() || line.latest_schema_properties.is_some();
+    let has_details = definition.is_some()
+        || !line.schema_properties.is_empty()
+        || (has_latest_details && line.latest_schema_type.is_none());
     let writer = match line.schema_type {
         None if has_details || line.schema_version.is_some() => {
             bail!("a schema needs a schema-type, such as \"AVRO\" or \"JSON\"")
@@ -194,9 +205,14 @@ fn parse_line(
         _ => line.payload.or_base64(line.payload_base64, "payload")?,
     };
     let latest =
-        writer.clone().map(|writer| Schema { data: latest.map_or(writer.data, Vec::from), ..writer });
+        line.latest_schema_type.map(|kind| Schema { kind, ..Schema::default() }).or_else(|| writer.clone());
+    let latest = latest.map(|Schema { kind, data, properties }| Schema {
+        kind,
+        data: latest_definition.map_or(data, Vec::from),
+        properties: line.latest_schema_properties.unwrap_or(properties),
+    });
     let spec = FormatSpec {
-        has_moved_fields: false,
+        has_moved_fields: line.has_moved_fields,
         writer: writer.map(Arc::new),
         latest: latest.map(Arc::new),
         settings: settings.cloned(),
@@ -207,7 +223,7 @@ fn parse_line(
     let message = MessageFields {
         payload: payload.unwrap_or_default(),
         properties: line.properties,
-        key_is_base64: line.key_base64.is_some(),
+        key_is_base64: line.key_is_base64 || line.key_base64.is_some(),
         key: line.key.or(line.key_base64),
         ordering_key: line
             .ordering_key
@@ -254,8 +270,8 @@ pub(super) async fn fetch(
     let page = admin.messages(&MessageQuery::new(topic).count(count)).await?;
     if page.unreadable > 0 {
         output::note(&format!(
-            "{} not be decoded",
-            output::pluralize(page.unreadable, "message could", "messages could")
+            "skipped {} (encrypted, damaged or incomplete)",
+            output::pluralize(page.unreadable, "message", "messages")
         ));
     }
     if let Some(reason) = &page.stopped {
@@ -264,6 +280,14 @@ pub(super) async fn fetch(
     if page.messages.is_empty() {
         bail!(Coded(ErrorCode::MissingMessage, format!("{topic} has no stored messages to evaluate")));
     }
+    of_stored(page, subscription, settings)
+}
+
+fn of_stored(
+    page: StoredMessages,
+    subscription: &str,
+    settings: Option<Arc<PayloadSettings>>,
+) -> anyhow::Result<Vec<Sample>> {
     let schemas = page.schemas.into_iter().map(|schema| Ok((schema.version, schema_of(schema)?)));
     let schemas: BTreeMap<_, _> = schemas.collect::<anyhow::Result<_>>()?;
     let has_moved_fields = page.has_moved_fields;
@@ -331,6 +355,7 @@ mod tests {
     use weir_types::message::Cell;
 
     use super::*;
+    use crate::message_search::sample_line::Line;
 
     const FULL: &str = r#"{"payload-base64": "/wA=", "properties": {"p": "7", "a": ""}, "key": "k", "ordering-key": "o",
         "topic": "t", "producer": "pr", "publish-time": 1, "event-time": 2, "sequence-id": 3, "subscription": "s",
@@ -383,6 +408,62 @@ mod tests {
         for (column, (field, cell)) in expected.iter().enumerate() {
             assert_eq!(messages.cell(1, column), *cell, "{field}");
             assert_ne!(messages.cell(0, column), *cell, "{field}");
+        }
+    }
+
+    #[test]
+    fn printed_line_has_exactly_its_stored_message() {
+        let record = |name: &str| {
+            format!(r#"{{"type":"record","name":"R","fields":[{{"name":"{name}","type":"int"}}]}}"#)
+        };
+        let schema =
+            |kind: &str, definition: Value| json!({ "version": 2, "type": kind, "definition": definition });
+        let (avro, renamed) =
+            (schema("AVRO", json!(record("a"))), schema("AVRO", json!(format!(" {}", record("b")))));
+        let mut binary = schema("KEY_VALUE", json!({ "base64": "AP8=" }));
+        binary["properties"] = json!({ "kv.encoding.type": "INLINE" });
+        let (json_schema, protobuf) =
+            (schema("JSON", json!(record("a"))), schema("PROTOBUF", json!(record("a"))));
+        let (none, nine) = (Value::Null, json!({ "base64": "Eg==" }));
+        for (payload, writer, latest, expected) in [
+            (json!(r#"{"a":1.50}"#), &none, &none, r#""payload":{"a":1.50}"#),
+            (json!(r#"{"a": 1}"#), &json_schema, &json_schema, r#""payload":"{\"a\": 1}""#),
+            (json!("[\"\u{202e}\"]"), &none, &none, r#""payload":"[\"\u202e\"]""#),
+            (json!("\"a\""), &none, &none, r#""payload":"\"a\"""#),
+            (json!({ "base64": "/w==" }), &none, &none, r#""payload-base64":"/w==""#),
+            (nine.clone(), &avro, &avro, r#""payload":{"a":9}"#),
+            (nine.clone(), &avro, &renamed, r#""payload":{"a":9}"#),
+            // The same number with a needless byte.
+            (json!({ "base64": "kgA=" }), &avro, &avro, r#""payload-base64":"kgA=""#),
+            (nine.clone(), &none, &avro, r#""has-moved-fields":true"#),
+            (nine, &binary, &avro, r#""schema-definition-base64":"AP8=""#),
+            (json!("@A"), &protobuf, &binary, r#""payload-base64":"QEE=""#),
+            (json!(""), &avro, &avro, r#""tombstone":true"#),
+        ] {
+            let message = json!({
+                "id": "5:3:-1", "topic": "persistent://a/b/c", "payload": payload,
+                "tombstone": payload == "", "schema-version": writer["version"], "key": "/w==",
+                "key-is-base64": true, "ordering-key": { "base64": "/w==" }, "properties": { "a": "1", "z": "2" },
+                "property-order": ["z", "a"], "producer": "p", "publish-time": 1, "event-time": 2, "sequence-id": 3,
+                "replicated-from": "west", "deliver-at-time": 4,
+            });
+            let schemas = Vec::from_iter(Some(writer).filter(|it| !it.is_null()));
+            let has_moved_fields = writer.is_null() && !latest.is_null();
+            let page = json!({
+                "messages": [message], "schemas": schemas, "latest-schema": latest, "has-moved-fields": has_moved_fields,
+            });
+            let page: StoredMessages = serde_json::from_value(page).unwrap();
+            let line = serde_json::to_string(&Line::new(&page, &page.messages[0], Some("s"))).unwrap();
+            let line = weir_text::escape_json(&line);
+            assert!(line.contains(expected), "{line}");
+            assert_eq!(line.contains("latest-schema"), writer != latest, "{line}");
+            let (read, stored) =
+                (sample(&line).unwrap().message, of_stored(page, "s", None).unwrap().remove(0).message);
+            assert_eq!(read.format.spec(), stored.format.spec(), "{line}");
+            let format = Format::cached(FormatSpec::default());
+            let [read, stored] =
+                [read, stored].map(|it| format!("{:?}", MessageFields { format: Arc::clone(&format), ..it }));
+            assert_eq!(read, stored, "{line}");
         }
     }
 

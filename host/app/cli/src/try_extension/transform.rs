@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::Serialize;
 use serde_json::Value;
 use weir_types::Rewrite;
@@ -10,6 +9,7 @@ use weir_types::Rewrite;
 use super::report;
 use super::sample::{ExpectedOutput, Sample};
 use crate::output;
+use crate::produce::json_line::Payload;
 
 /// Number of characters shown of a message.
 const MAX_CHARS: usize = 2000;
@@ -26,22 +26,11 @@ pub(super) struct Content {
     properties: BTreeMap<String, String>,
 }
 
-#[derive(PartialEq, Eq, Serialize)]
-enum Payload {
-    #[serde(rename = "payload")]
-    Text(String),
-    #[serde(rename = "payload-base64")]
-    Base64(String),
-}
-
 impl Content {
     pub(super) fn new(sample: &Sample, rewrite: &Rewrite) -> Self {
         let bytes = rewrite.payload.as_ref().unwrap_or(&sample.message.payload);
         Self {
-            payload: str::from_utf8(bytes).map_or_else(
-                |_| Payload::Base64(BASE64_STANDARD.encode(bytes)),
-                |text| Payload::Text(text.to_owned()),
-            ),
+            payload: Payload::new(bytes),
             decoded_payload: sample.decoded_payload(rewrite),
             properties: sample.message.properties_after(rewrite),
         }

@@ -166,9 +166,7 @@ impl Subscription {
         let mut rows = self.state.lock().quarantine.overlay_entry(read, position);
         rows.retain(|(location, _)| index.is_none_or(|index| index == location.index));
         if rows.is_empty() {
-            let Position { ledger, entry } = position;
-            let message =
-                index.map_or(format!("{ledger}:{entry}"), |index| format!("{ledger}:{entry} ({index})"));
+            let message = position.message_id(&self.topic.name, index);
             let reason = format!("message {message} is not in the quarantine of subscription {}", self.name);
             return Err(BrokerError::NotQuarantined(reason));
         }

@@ -50,7 +50,14 @@ pub(super) fn first_cell(
     messages.encodings_mut(0)[0].is_null = payload.is_none();
     let mut verdicts = Vec::new();
     filter.evaluate(&messages, &[0], &mut verdicts).unwrap();
-    receiver.try_recv().map_err(|_uncalled| {
+    let read = receiver.try_recv();
+    if let (Ok(Some(literal)), [(_, shown), ..]) = (&read, &messages.path_values(0, fields)[..]) {
+        // JSON has a string for a float that is not finite.
+        let is_same = shown == literal
+            || shown.trim_matches('"').parse::<f64>().is_ok_and(|it| format!("{it:?}") == *literal);
+        assert!(is_same || shown.ends_with('…'), "an explanation shows {shown} for {literal}");
+    }
+    read.map_err(|_uncalled| {
         assert_eq!(verdicts, [Verdict::Failed]);
         reasons.try_recv().unwrap()
     })
@@ -65,6 +72,21 @@ pub(super) fn declared(
 ) -> Result<Option<String>, ()> {
     let fields = [Field::Path(PayloadPath::new(path, kind).unwrap().into())];
     first_cell((&fields, kind), Some(payload), format).map_err(drop)
+}
+
+#[test]
+fn explanation_shows_why_a_path_has_no_value() {
+    for (path, kind, payload, expected) in [
+        ("a", "i64", r#"{"a": "7"}"#, r#""7""#),
+        ("a", "text", r#"{"a": null}"#, "null"),
+        ("a", "text", "{}", "(missing)"),
+        ("a.b", "bool", r#"{"a": 1}"#, "(not in an object)"),
+        ("a", "json", "{", "(cannot be decoded)"),
+    ] {
+        let fields = [Field::Path(PayloadPath::new(path, kind).unwrap().into())];
+        let messages = batch(&compile("payload == 1").unwrap(), payload.as_bytes(), None, 1);
+        assert_eq!(messages.path_values(0, &fields), [(format!("payload.{path}"), expected.to_owned())]);
+    }
 }
 
 fn avro_text(text: &str) -> Vec<u8> {

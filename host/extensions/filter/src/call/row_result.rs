@@ -1,7 +1,10 @@
 //! One filter's result for one message.
 
-use weir_text::{Reason, reason};
+use weir_text::Reason;
 use weir_types::{CallFailure, CallFailureKind, Delay, Rewrite, Verdict};
+
+/// The reason for a failure that the filter has not explained.
+const NO_REASON: &str = "the filter returned an error without a reason";
 
 pub(crate) enum RowResult {
     Accept,
@@ -27,8 +30,7 @@ impl RowResult {
             Verdict::Reject => Self::Reject,
             Verdict::Reschedule(delay) => Self::Reschedule(delay),
             Verdict::Failed => {
-                let detail = guest_message().map_or_else(Reason::default, |message| reason!(": {message}"));
-                let reason = reason!("the filter returned an error for this message{detail}");
+                let reason = guest_message().unwrap_or_else(|| NO_REASON.into());
                 Self::Failed(CallFailure::new(CallFailureKind::Error, reason))
             }
         }

@@ -35,7 +35,7 @@ pub enum Outcome {
 #[expect(missing_docs, reason = "the messages describe the variants and their fields")]
 pub enum Failure {
     /// The filter failed on this message individually.
-    #[error("{class} failed ({cause})")]
+    #[error("{class} failed: {}", .cause.cause())]
     Failed { class: ClassName, identity: Arc<VersionIdentity>, cause: CallFailure },
     /// The filter failed on a batch, and time ran out while its messages were evaluated individually. This
     /// message is retried later.

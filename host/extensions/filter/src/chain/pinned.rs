@@ -486,7 +486,8 @@ impl Pinned {
         self.chain.tenant.as_ref()
     }
 
-    pub(crate) fn log_context(&self) -> &LogContext {
+    /// Returns the topic and subscription that the log lines of its extensions name.
+    pub fn log_context(&self) -> &LogContext {
         &self.chain.log_context
     }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
-use weir_model::{Explanation, TableRead};
+use weir_model::{Explanation, PathValues, TableRead};
 use weir_registry::ConfiguredExtension;
 use weir_runtime::in_shadow_mode;
 use weir_table::scope::{self, Lookup};
@@ -263,7 +263,8 @@ impl Worker {
     }
 }
 
-/// Returns a built-in filter's explanation. Any other filter has one without an expression, if it has read a table.
+/// Returns a built-in filter's explanation. Any other filter has one without an expression, if it declares paths or has
+/// read a table.
 fn explain(
     filter: &Arc<ConfiguredExtension>,
     messages: &Messages<'_>,
@@ -271,7 +272,13 @@ fn explain(
     lookups: Vec<Lookup>,
 ) -> Option<Explanation> {
     let own = filter.is_built_in().then(|| filter.filter().ok()?.explain(messages, row)).flatten();
-    let mut explanation = own.or_else(|| lookups.first().map(|_| Explanation::default()))?;
+    let values = messages.path_values(row, filter.fields());
+    if own.is_none() && values.is_empty() && lookups.is_empty() {
+        return None;
+    }
+    let mut explanation = own.unwrap_or_default();
+    explanation.paths =
+        (!values.is_empty()).then(|| PathValues { class: filter.class().to_string(), values });
     for Lookup { table, key, is_found } in lookups {
         let (mut read, version) =
             (TableRead::default(), filter.identity().tables.iter().find(|it| it.0 == table));

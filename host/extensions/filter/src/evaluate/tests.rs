@@ -158,7 +158,7 @@ fn failure(filter: usize, action: Action) -> Arc<Failure> {
 
 fn failure_of(version: &str, filter: usize, action: Action) -> Arc<Failure> {
     let cause = match action {
-        Error => CallFailure::new(CallFailureKind::Error, "the filter returned an error for this message"),
+        Error => CallFailure::new(CallFailureKind::Error, "the filter returned an error without a reason"),
         Panic => CallFailure::new(CallFailureKind::Panic, "boom"),
         Forget => CallFailure::new(
             CallFailureKind::InvalidResponse,

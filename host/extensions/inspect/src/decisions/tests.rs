@@ -50,7 +50,7 @@ fn record_returns_the_decision_for_each_message() {
             let found = record.find(MessagePosition { position: *position, index }).unwrap();
             let (kind, reason) = OutcomeKind::of(outcome);
             assert_eq!(found.outcome, kind, "{position:?} {index}");
-            assert_eq!(found.reason, reason.map(ToString::to_string));
+            assert_eq!(found.reason, reason.map(|failure| reason_of(failure)));
             assert_eq!(found.decided_by, (*outcome != Outcome::Accept).then_some(1));
             let verdicts: Vec<&str> = found.verdicts().map(|(_, verdicts)| verdicts).collect();
             let last = match outcome {

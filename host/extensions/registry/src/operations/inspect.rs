@@ -30,7 +30,7 @@ pub(crate) fn inspect(state: &State, path: &Path) -> Result<Inspection, Register
     let description = version.description();
     let unconfigured = version.configured_or_empty(None);
     Ok(Inspection {
-        reads: unconfigured.as_ref().ok().map(|configured| Field::names(configured.reads())),
+        reads: unconfigured.as_ref().ok().map(|configured| Field::names(configured.fields())),
         reads_note: unconfigured.err().map(|rejection| rejection.to_string()),
         class: description.class.clone(),
         kinds: description.kinds.clone(),

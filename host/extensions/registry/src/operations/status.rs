@@ -71,7 +71,7 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
         grants: component_limits.map(|limits| limits.grants.list()).unwrap_or_default(),
         deadline_micros: limits.and_then(|limits| u64::try_from(limits.deadline.as_micros()).ok()),
         memory_limit: component_limits.map(|limits| limits.memory),
-        reads: entry.default.as_ref().map(|configured| Field::names(configured.reads())).unwrap_or_default(),
+        reads: entry.default.as_ref().map(|configured| Field::names(configured.fields())).unwrap_or_default(),
         previous_count: previous.len(),
         previous: previous.iter().map(VersionRecord::info).collect(),
         trial: entry.trial.as_deref().map(RunningTrial::info),

@@ -11,6 +11,7 @@ use weir_text::Reason;
 use super::payload_path::Computed;
 use super::{Column, ColumnMapping, Field, Messages, PayloadPath};
 use crate::clock::Stopwatch;
+use crate::filter::shown_values;
 use crate::{CallFailure, CallFailureKind, MessageFilter, Rewrite, Verdict, YIELD_INTERVAL, yield_cpu};
 
 /// Size of the computed text at which the filter is called with the messages so far.
@@ -38,6 +39,15 @@ fn is_computed(field: &Field) -> bool {
     matches!(field, Field::DecodedPayload | Field::DecodedKey | Field::Path(_))
 }
 
+/// Returns the parts of the payload that `fields` need, if any.
+fn selection_of(fields: &[Field]) -> Option<Selection> {
+    let mut selection = fields.contains(&Field::DecodedPayload).then_some(Selection::Whole);
+    for path in Field::paths(fields) {
+        *selection.get_or_insert_default().add(&path.names) = Selection::Whole;
+    }
+    selection
+}
+
 impl Decoding {
     /// Returns the fields that a batch needs for a filter that declares `fields`.
     pub fn batch_fields(fields: &Arc<[Field]>) -> Arc<[Field]> {
@@ -60,10 +70,7 @@ impl Decoding {
         if computed.is_empty() {
             return filter;
         }
-        let mut selection = fields.contains(&Field::DecodedPayload).then_some(Selection::Whole);
-        for path in Field::paths(fields) {
-            *selection.get_or_insert_default().add(&path.names) = Selection::Whole;
-        }
+        let selection = selection_of(fields);
         let is_charged = |(index, field): (usize, &Field)| {
             matches!(field, Field::Path(_)) || computed[..index].contains(field)
         };
@@ -219,6 +226,20 @@ impl MessageFilter for Decoding {
 }
 
 impl Messages<'_> {
+    /// Returns the declared paths among `fields` with their values in one message, for an explanation.
+    pub fn path_values(&self, row: u32, fields: &[Field]) -> Vec<(String, String)> {
+        let Some(selection) = selection_of(fields) else { return Vec::new() };
+        let payload = self
+            .encoded(row)
+            .ok()
+            .and_then(|(format, message)| format.payload(&message, &selection, &mut Budget::default()).ok());
+        let value = |path: &PayloadPath| match &payload {
+            Some(payload) => path.show(payload, &selection),
+            None => Some("(cannot be decoded)".to_owned()),
+        };
+        shown_values(Field::paths(fields).map(|path| (path.to_string(), value(path))))
+    }
+
     /// Returns the payload and the key of a message as JSON, as far as they are `wanted`.
     ///
     /// # Errors

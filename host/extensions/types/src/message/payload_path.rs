@@ -195,6 +195,27 @@ impl PayloadPath {
         self.kind.convert(value).map(Some).ok_or_else(|| self.mismatch(value).into())
     }
 
+    /// Returns its value as JSON, for people: as the extension gets it, or as it is if it has another type. Returns `None`
+    /// if the payload does not have it.
+    pub(super) fn show(&self, payload: &Value<'_>, selection: &Selection) -> Option<String> {
+        let Ok(computed) = self.value_in(payload, selection) else {
+            return match self.kind {
+                PathKind::Json => Some("(not in an object)".to_owned()),
+                _ => Self { kind: PathKind::Json, ..self.clone() }.show(payload, selection),
+            };
+        };
+        Some(match (computed?, self.kind) {
+            (Computed::Missing, _) => Value::Null.to_string(),
+            (Computed::Text(json), PathKind::Json) => json.into_owned(),
+            (Computed::Text(text), _) => Value::Text(text).to_string(),
+            (Computed::Number(flag), PathKind::Bool) => (flag != 0).to_string(),
+            (Computed::Number(bits), PathKind::Float) => {
+                Value::Double(f64::from_bits(bits.cast_unsigned())).to_string()
+            }
+            (Computed::Number(number), _) => number.to_string(),
+        })
+    }
+
     /// Says why a value cannot be read, and nothing of its content.
     #[cold]
     fn mismatch(&self, value: &Value<'_>) -> String {

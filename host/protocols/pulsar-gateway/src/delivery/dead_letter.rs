@@ -25,7 +25,7 @@ use weir_types::{Domain, NameError, Position, TopicName};
 use weir_wire::pulsar::MessageMetadata;
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
 use weir_wire::pulsar::command::KeyValue;
-use weir_wire::pulsar::entry::{Entry, OpenEntry};
+use weir_wire::pulsar::entry::{self, Entry, OpenEntry};
 
 use self::publishers::Publishers;
 use super::queue::{DeadLetters, Received, Waiting};
@@ -60,7 +60,14 @@ pub(crate) mod property {
     /// Present if the schema version may have been replaced since. Such a letter cannot be released either.
     pub(crate) const DOUBTFUL_SCHEMA: &str = "WEIR_DOUBTFUL_SCHEMA";
 
-    pub(crate) const ALL: [&str; 13] = [
+    /// The fields of the original that the letter cannot keep in its own metadata. Older letters lack them.
+    pub(crate) const PRODUCER: &str = "WEIR_PRODUCER";
+    pub(crate) const SEQUENCE_ID: &str = "WEIR_SEQUENCE_ID";
+    pub(crate) const PUBLISH_TIME: &str = "WEIR_PUBLISH_TIME";
+    pub(crate) const REPLICATED_FROM: &str = "WEIR_REPLICATED_FROM";
+    pub(crate) const DELIVER_AT_TIME: &str = "WEIR_DELIVER_AT_TIME";
+
+    pub(crate) const ALL: [&str; 18] = [
         TOPIC,
         SUBSCRIPTION,
         MESSAGE_ID,
@@ -74,6 +81,11 @@ pub(crate) mod property {
         SCHEMA_VERSION,
         DAMAGED,
         DOUBTFUL_SCHEMA,
+        PRODUCER,
+        SEQUENCE_ID,
+        PUBLISH_TIME,
+        REPLICATED_FROM,
+        DELIVER_AT_TIME,
     ];
 
     /// The prefix for a message's own property that has one of these names.
@@ -194,9 +206,8 @@ fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<
         all.map(|(entry, waiting)| (entry, None, waiting, parts_of(&entry.bytes))).collect()
     });
     let build = |(entry, index, waiting, (mut metadata, payload)): (&Received, _, &Waiting, EntryParts)| {
-        let schema = metadata.schema_version.take().map(|version| HEXLOWER.encode(&version));
         let mut added = provenance(topic, subscription, entry.position(), index, waiting);
-        added.extend(schema.map(|version| KeyValue::new(property::SCHEMA_VERSION, version)));
+        added.extend(take_original_fields(&mut metadata));
         // Only an intact batch is split.
         if index.is_none() && entry.is_damaged() {
             added.push(KeyValue::new(property::DAMAGED, "true"));
@@ -211,6 +222,38 @@ fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<
         (metadata, payload)
     };
     parts.into_iter().map(build).collect()
+}
+
+/// Returns the properties for those fields of a message that its letter replaces.
+fn take_original_fields(metadata: &mut MessageMetadata) -> impl Iterator<Item = KeyValue> + use<> {
+    let fields = [
+        (property::SCHEMA_VERSION, metadata.schema_version.take().map(|version| HEXLOWER.encode(&version))),
+        (property::PRODUCER, Some(std::mem::take(&mut metadata.producer_name))),
+        (property::SEQUENCE_ID, Some(metadata.sequence_id.to_string())),
+        (property::PUBLISH_TIME, Some(metadata.publish_time.to_string())),
+        (property::REPLICATED_FROM, metadata.replicated_from.take()),
+        (property::DELIVER_AT_TIME, metadata.deliver_at_time.take().map(|time| time.to_string())),
+    ];
+    fields.into_iter().filter_map(|(key, value)| Some(KeyValue::new(key, value?)))
+}
+
+/// Returns the entry that a dead letter was made from, or its one message. What the letter does not record is empty or 0.
+pub(crate) fn original_of((letter, payload): EntryParts) -> Bytes {
+    let text =
+        |key: &str| letter.properties.iter().rfind(|pair| pair.key == key).map(|pair| pair.value.clone());
+    let number = |key: &str| text(key).and_then(|text| text.parse().ok()).unwrap_or_default();
+    let version = text(property::SCHEMA_VERSION).and_then(|hex| HEXLOWER.decode(hex.as_bytes()).ok());
+    let mut original = MessageMetadata {
+        schema_version: version.map(Bytes::from),
+        producer_name: text(property::PRODUCER).unwrap_or_default(),
+        sequence_id: number(property::SEQUENCE_ID),
+        publish_time: number(property::PUBLISH_TIME),
+        replicated_from: text(property::REPLICATED_FROM),
+        deliver_at_time: text(property::DELIVER_AT_TIME).and_then(|text| text.parse().ok()),
+        ..letter
+    };
+    restore_properties(&mut original.properties);
+    entry::write(&original, &payload)
 }
 
 /// Returns whether a dead letter uses a property name itself, or for one of its message's properties.
@@ -234,6 +277,11 @@ fn message_of(batch: &OpenEntry, index: u32) -> Option<EntryParts> {
     let payload = message.payload();
     let compressed = weir_wire::pulsar::codec::compress(outer.compression(), &payload).ok()?;
     let metadata = MessageMetadata {
+        producer_name: outer.producer_name,
+        sequence_id: message.sequence_id(),
+        publish_time: outer.publish_time,
+        replicated_from: outer.replicated_from,
+        deliver_at_time: outer.deliver_at_time,
         properties: message.properties().map(|(key, value)| KeyValue::new(key, value)).collect(),
         partition_key: message.key().map(str::to_owned),
         partition_key_b64_encoded: message.key_is_base64().then_some(true),
@@ -271,13 +319,10 @@ fn provenance(
         waiting.attempts.counted,
     );
     row.reason.truncate(row.reason.floor_char_boundary(MAX_REASON_BYTES));
-    let (partition, index) =
-        (topic.partition().map_or(-1, i64::from), index.map(|index| format!(":{index}")));
-    let id = format!("{}:{}:{partition}{}", position.ledger, position.entry, index.unwrap_or_default());
     let properties = [
         (property::TOPIC, topic.to_string()),
         (property::SUBSCRIPTION, subscription.to_owned()),
-        (property::MESSAGE_ID, id),
+        (property::MESSAGE_ID, position.message_id(topic, index)),
         (property::REASON, row.reason),
         (property::KIND, row.kind),
         (property::CLASS, row.class),
@@ -287,4 +332,34 @@ fn provenance(
         (property::SINCE, row.first_withheld_at.to_string()),
     ];
     properties.into_iter().map(|(key, value)| KeyValue::new(key, value)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn original_has_what_its_letter_records_and_nothing_of_the_letters_own() {
+        let original = MessageMetadata {
+            producer_name: "app".into(),
+            sequence_id: 3,
+            publish_time: 4,
+            replicated_from: Some("west".into()),
+            deliver_at_time: Some(5),
+            schema_version: Some(Bytes::from_static(&[0, 0, 0, 0, 0, 0, 0, 7])),
+            ..MessageMetadata::default()
+        };
+        let recorded = Vec::from_iter(take_original_fields(&mut original.clone()));
+        for (properties, expected) in [(recorded, original), (Vec::new(), MessageMetadata::default())] {
+            let letter = MessageMetadata {
+                producer_name: "weir".into(),
+                sequence_id: 8,
+                publish_time: 9,
+                properties,
+                ..MessageMetadata::default()
+            };
+            let payload = Bytes::from_static(b"x");
+            assert_eq!(parts_of(&original_of((letter, payload.clone()))), (expected, payload));
+        }
+    }
 }

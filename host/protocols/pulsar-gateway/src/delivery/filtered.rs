@@ -539,8 +539,9 @@ impl Filtered {
             let subscription = &*shared.name;
             let messages: usize = letters.iter().map(|letters| letters.messages.len()).sum();
             if !has_quarantine {
-                let Position { ledger, entry } = letters[0].entry.position();
-                warn!(%topic, subscription, messages, ledger, entry, "skipped failed messages, because there is no quarantine");
+                let position @ Position { ledger, entry } = letters[0].entry.position();
+                let id = position.message_id(topic, None);
+                warn!(%topic, subscription, messages, %id, ledger, entry, "skipped failed messages, because there is no quarantine");
                 shared.skipped.fetch_add(messages as u64, Ordering::Relaxed);
                 gateway.skipped.fetch_add(messages, Ordering::Relaxed);
                 return Ok(());

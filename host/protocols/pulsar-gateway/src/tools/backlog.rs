@@ -196,9 +196,8 @@ fn parse_origin(text: &str) -> Option<Origin> {
     Some((position, parts.nth(1).map(str::parse).transpose().ok()?))
 }
 
-pub(crate) fn format_origin(topic: &TopicName, (Position { ledger, entry }, index): Origin) -> String {
-    let index = index.map(|index| format!(":{index}")).unwrap_or_default();
-    format!("{ledger}:{entry}:{}{index}", topic.partition().map_or(-1, i64::from))
+pub(crate) fn format_origin(topic: &TopicName, (position, index): Origin) -> String {
+    position.message_id(topic, index)
 }
 
 #[cfg(test)]

@@ -11,10 +11,6 @@ use super::backlog::{Backlog, Origin};
 use super::cursor::Cursor;
 use super::stored::StoredEntries;
 use crate::Gateway;
-use crate::delivery::dead_letter;
-
-const CAVEAT: &str =
-    "another gateway instance may have decided the message, and this one knows only its own decisions";
 
 impl Gateway {
     /// Diagnoses a message of a non-partitioned topic or a partition, and optionally evaluates it as a dry run.
@@ -44,12 +40,10 @@ impl Gateway {
             let served = self.subscriptions.get(topic, subscription);
             let (decisions, oldest_decision_at) =
                 served.as_ref().map(|served| served.evaluator.decisions(location)).unwrap_or_default();
-            let (state, reason) = match decisions.first().map(|decision| decision.outcome) {
-                Some(OutcomeKind::Rejected) => {
-                    ("rejected", "was rejected by a filter on this instance".into())
-                }
-                Some(OutcomeKind::Discarded) => {
-                    ("discarded", "was discarded on this instance because a filter failed on it".into())
+            let (state, reason) = match decisions.first().map(|it| (it.outcome, it.decider())) {
+                Some((OutcomeKind::Rejected, class)) => ("rejected", format!("was rejected by {class}")),
+                Some((OutcomeKind::Discarded, class)) => {
+                    ("discarded", format!("was discarded, because {class} failed on it"))
                 }
                 _ => match self.state_in_cluster(topic, subscription, location, messages.is_some()).await {
                     Ok(state) => state,
@@ -72,12 +66,14 @@ impl Gateway {
                 None => Some(Reevaluation::Unfiltered),
                 Some(chain) => Some(self.reevaluate(topic, subscription, chain, entries, location).await?),
             };
-            let others = self.shared_state.ask_others().filter(|_| decisions.is_empty());
-            let others = others.map(|advice| format!("; {advice}")).unwrap_or_default();
+            let elsewhere = (decisions.is_empty() && state != "quarantined").then(|| {
+                let advice = self.shared_state.ask_others().map(|advice| format!(" ({advice})"));
+                format!("; another gateway instance may have decided it{}", advice.unwrap_or_default())
+            });
             Ok(Diagnosis {
                 index: index.or(messages.filter(|messages| *messages > 1).map(|_| location.index)),
                 state,
-                reason: format!("{reason}{}; {CAVEAT}{others}", paused.unwrap_or_default()),
+                reason: format!("{reason}{}{}", paused.unwrap_or_default(), elsewhere.unwrap_or_default()),
                 is_stored: messages.is_some(),
                 filters,
                 decisions,
@@ -101,17 +97,19 @@ impl Gateway {
         let mut quarantine = Backlog::open(self, topic, subscription).await?;
         while let Some(letter) = quarantine.next().await? {
             if letter.has((position, Some(index))) {
-                let letters = dead_letter::topic_of(topic, subscription)?;
-                return Ok(("quarantined", format!("is quarantined in {letters}: {}", letter.record.reason)));
+                return Ok(("quarantined", format!("is in quarantine: {}", letter.record.reason)));
             }
         }
         let cursor = cursor.ok_or_else(|| ToolError::SubscriptionNotFound(subscription.to_owned()))?;
         if is_stored && !cursor.is_acknowledged(position) {
-            return Ok(("backlog", "is in an entry that is still in the cluster's backlog".to_owned()));
+            return Ok((
+                "backlog",
+                "is still in the cluster's backlog, or another message of its batch is".to_owned(),
+            ));
         }
         quarantine.ensure_complete()?;
-        let reason = "is not in the cluster's backlog, and the cluster does not record why: it was consumed, rejected, \
-                      skipped, expired or dropped from the quarantine";
+        let reason = "is not in the cluster's backlog: it was consumed, rejected, skipped, expired or dropped from the \
+                      quarantine";
         Ok(("done", reason.to_owned()))
     }
 

@@ -2,14 +2,15 @@
 
 pub(crate) mod counts;
 mod release;
+mod show;
 mod target;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use weir_filter::Spans;
 use weir_inspect::ToolError;
-use weir_model::{Quarantined, QuarantinedMessage};
+use weir_model::Quarantined;
 use weir_pulsar_common::RequestError;
 use weir_types::{Domain, Position, TopicName};
 use weir_wire::pulsar::ServerError;
@@ -32,9 +33,8 @@ const MAX_TOPICS_PER_PAGE: usize = 16;
 /// A page ends when its reasons have this size. Anyone who may publish to a dead-letter topic can choose them.
 const MAX_PAGE_BYTES: usize = 4 << 20;
 
-/// Maximum number of ids in one acknowledgement, and in an error message.
+/// Maximum number of ids in one acknowledgement.
 const MAX_ACKNOWLEDGED_IDS: usize = 1000;
-const MAX_SUGGESTED_IDS: usize = 100;
 
 /// A gateway that is publishing dead letters occupies their subscription briefly, so subscribing retries.
 const SUBSCRIBE_RETRIES: u32 = 40;
@@ -91,53 +91,6 @@ impl Gateway {
                 self.ensure_exists(topic, subscription).await?;
             }
             Ok((page, None))
-        })
-        .await
-    }
-
-    /// Returns a quarantined message with the content of its first dead letter.
-    ///
-    /// # Errors
-    /// Fails if the cluster cannot be read, or unless exactly one quarantined message matches.
-    pub async fn quarantined_message(
-        &self,
-        topic: &TopicName,
-        subscription: &str,
-        message: Origin,
-    ) -> Result<QuarantinedMessage, ToolError> {
-        self.run_tool(async {
-            let mut backlog = Backlog::open(self, topic, subscription).await?;
-            let (mut found, mut ids) = (None, BTreeMap::new());
-            while let Some(letter) = backlog.next().await? {
-                if letter.is_first && letter.has(message) {
-                    let is_exact = message.1.is_some() || letter.origin.1.is_none();
-                    ids.insert(letter.origin, letter.record.id.clone());
-                    found = Some(letter);
-                    if is_exact || ids.len() == MAX_SUGGESTED_IDS {
-                        break;
-                    }
-                }
-            }
-            if ids.len() > 1 {
-                return Err(ToolError::Invalid(format!(
-                    "several messages of that entry are quarantined; specify one of: {}",
-                    Vec::from_iter(ids.into_values()).join(", ")
-                )));
-            }
-            let Some(letter) = found else {
-                backlog.ensure_complete()?;
-                return Err(not_quarantined(topic, subscription, message));
-            };
-            let view = weir_pulsar_common::view_message(
-                &letter.entry.bytes,
-                0,
-                self.limits.max_message_size.bytes(),
-            );
-            let (message, missing) = match view {
-                Ok(view) => (Some(weir_model::MessageView { properties: letter.properties, ..view }), None),
-                Err(reason) => (None, Some(reason)),
-            };
-            Ok(QuarantinedMessage { quarantined: letter.record, message, missing })
         })
         .await
     }

@@ -77,8 +77,9 @@ function inspect(page, { topic, subscription, id, reason }) {
   const content = live(
     { ...page, signal: visit.signal },
     async () => {
-      const { message, missing } = await get("quarantine/message", { topic, subscription, message: id });
-      return message ? messageContent(message) : notice("plain", missing);
+      const found = await get("quarantine/message", { topic, subscription, message: id });
+      const message = found.decoded.messages[0] ?? found.message;
+      return message ? messageContent(message) : notice("plain", found.missing);
     },
     0,
   );

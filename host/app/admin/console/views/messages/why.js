@@ -51,13 +51,16 @@ const verdicts = ({ filters, reason }, first) => [
   h("small", "lines", reason),
 ];
 
+/** @param {[string, string][]} values */
+const valueLines = (values) => values.map(([name, value]) => h("div", "", code(`${name} = ${value}`)));
+
 /** @param {Explanation} explanation */
 const explained = ({ expression, result, condition, values }) =>
   facts({
     "Active expression": code(expression),
     "Its result now": result,
     [result === "failed" ? "Condition that fails" : "Condition that is false"]: condition && code(condition),
-    Values: values.length > 0 && values.map(([name, value]) => h("div", "", code(`${name} = ${value}`))),
+    Values: values.length > 0 && valueLines(values),
   });
 
 /** @param {TableRead} read */
@@ -82,6 +85,7 @@ async function diagnosisCard({ params: { topic, message, again, rocketmq }, sign
       h("p", "lead", `Message ${result.id} ${result.reason}.`),
       result.again?.reason && notice("plain", `Not evaluated again: ${result.again.reason}`),
       result.explanations?.map(explained),
+      result.paths?.map((paths) => facts({ [`${paths.class} now reads`]: valueLines(paths.values) })),
       result.tables?.map(tableRead),
     ),
     decisions.length > 0 &&

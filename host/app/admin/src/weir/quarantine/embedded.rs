@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use weir_broker::{Broker, QuarantineItem, QuarantineSelection, Topic};
 use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
-use weir_types::{MessagePosition, TopicName};
+use weir_types::{MessagePosition, SeekTo, TopicName};
 
-use super::{ListParams, MessageId, PageCursor, Quarantine, ReleaseOptions, SelectParams, ShowParams};
+use super::{ListParams, MessageId, PageCursor, Quarantine, ReleaseOptions, SelectParams, ShowParams, Shown};
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -64,11 +64,7 @@ impl Quarantine for Arc<Broker> {
         })
     }
 
-    fn show<'a>(
-        &'a self,
-        admin: &'a Admin,
-        params: ShowParams,
-    ) -> BoxFuture<'a, ApiResult<QuarantinedMessage>> {
+    fn show<'a>(&'a self, admin: &'a Admin, params: ShowParams) -> BoxFuture<'a, ApiResult<Shown>> {
         Box::pin(async move {
             let ShowParams { topic, subscription, message } = params;
             let topic = topic_of_message(self, &topic, &message).await?;
@@ -95,11 +91,14 @@ impl Quarantine for Arc<Broker> {
                 Some(Err(reason)) => (None, Some(reason)),
                 None => (None, Some("its entry is no longer stored".to_owned())),
             };
-            Ok(QuarantinedMessage {
-                quarantined: to_model(topic.name(), &subscription, record),
-                message,
-                missing,
-            })
+            let MessagePosition { position, index } = record.location;
+            let replay = match message {
+                Some(_) => Some(topic.replay(None, SeekTo::Position(position)).await?.until(position)),
+                None => None,
+            };
+            let quarantined = to_model(topic.name(), &subscription, record);
+            let shown = QuarantinedMessage { quarantined, message, missing, ..QuarantinedMessage::default() };
+            Ok((shown, replay.map(|replay| (replay, index))))
         })
     }
 
@@ -170,19 +169,7 @@ pub(crate) async fn topic_of_message(
     topic: &TopicName,
     message: &MessageId,
 ) -> ApiResult<Arc<Topic>> {
-    let name = match (broker.partitions(topic, false)?, message.partition) {
-        (Some(partitions), Some(partition)) if partition < partitions => topic.with_partition(partition),
-        (Some(partitions), _) => {
-            return Err(ApiError::bad_request(format!(
-                "{topic} has {partitions} partitions, but message ID {message} does not name one of \
-                     them; expected ledger:entry:partition"
-            )));
-        }
-        (None, Some(partition)) if topic.partition() != Some(partition) => {
-            return Err(ApiError::bad_request(format!("{topic} has no partition {partition}")));
-        }
-        (None, _) => topic.clone(),
-    };
+    let name = message.topic_among(topic, broker.partitions(topic, false)?)?;
     Ok(broker.topic(&name, false).await?)
 }
 

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use weir_inspect::ToolError;
-use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
+use weir_model::{QuarantineChanged, QuarantinePage};
 use weir_plan::recovery::release;
 use weir_pulsar_gateway::{Destination, Gateway, Origin};
 use weir_types::access::Permission;
 use weir_types::{MessagePosition, TopicName};
 
-use super::{ListParams, PageCursor, Quarantine, ReleaseOptions, SelectParams, ShowParams};
+use super::{ListParams, PageCursor, Quarantine, ReleaseOptions, SelectParams, ShowParams, Shown};
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::ApiResult;
@@ -30,11 +30,12 @@ impl Quarantine for Arc<Gateway> {
         })
     }
 
-    fn show<'a>(&'a self, _: &'a Admin, params: ShowParams) -> BoxFuture<'a, ApiResult<QuarantinedMessage>> {
+    fn show<'a>(&'a self, _: &'a Admin, params: ShowParams) -> BoxFuture<'a, ApiResult<Shown>> {
         Box::pin(async move {
             let ShowParams { topic, subscription, message } = params;
             let (topic, origin) = (message.topic_in_cluster(&topic)?, (message.position, message.index));
-            Ok(self.quarantined_message(&topic, &subscription, origin).await?)
+            let (shown, replay) = self.quarantined_message(&topic, &subscription, origin).await?;
+            Ok((shown, replay.map(|replay| (replay, 0))))
         })
     }
 

@@ -19,6 +19,23 @@ pub(crate) struct MessageId {
 }
 
 impl MessageId {
+    /// Returns the topic or partition that the ID refers to, if `topic` has this number of partitions.
+    pub(crate) fn topic_among(&self, topic: &TopicName, partitions: Option<u32>) -> ApiResult<TopicName> {
+        match (partitions, self.partition) {
+            (Some(partitions), Some(partition)) if partition < partitions => {
+                Ok(topic.with_partition(partition))
+            }
+            (Some(partitions), _) => Err(ApiError::bad_request(format!(
+                "{topic} has {partitions} partitions, but message ID {self} does not name one of them; expected \
+                 ledger:entry:partition"
+            ))),
+            (None, Some(partition)) if topic.partition() != Some(partition) => {
+                Err(ApiError::bad_request(format!("{topic} has no partition {partition}")))
+            }
+            (None, _) => Ok(topic.clone()),
+        }
+    }
+
     /// Returns the topic or partition that the ID refers to, without knowing whether `topic` is partitioned.
     pub(crate) fn topic_in_cluster(&self, topic: &TopicName) -> ApiResult<TopicName> {
         match (topic.partition(), self.partition) {

@@ -155,7 +155,7 @@ fn ensure_none_damaged(ids: &BTreeSet<String>) -> Result<(), ToolError> {
 
 /// Collects one copy of each message. The chunks of several copies and messages may be interleaved.
 #[derive(Default)]
-struct Assembly {
+pub(super) struct Assembly {
     complete: HashSet<Origin>,
     /// The id of each incomplete message, its first chunks and their size.
     partial: HashMap<Origin, (String, Vec<EntryParts>, usize)>,
@@ -164,7 +164,7 @@ struct Assembly {
 
 impl Assembly {
     /// Returns the entries of the letter's message if the letter completes it.
-    fn add(&mut self, letter: &Letter) -> Option<Vec<EntryParts>> {
+    pub(super) fn add(&mut self, letter: &Letter) -> Option<Vec<EntryParts>> {
         if self.complete.contains(&letter.origin) {
             return None;
         }
