@@ -73,7 +73,7 @@ fn each_undelivered_message_has_a_diagnosis() {
     );
 
     let text = run(&weir, &["message", "why", "t", &ids[0], "-s", "s", "--reevaluate"], 0);
-    for part in [&format!("was rejected by {CLASS} "), "now (dry run)", CLASS, "EVALUATED"] {
+    for part in [&format!("was rejected by {CLASS}\n"), "now (dry run)", CLASS, "EVALUATED"] {
         assert!(text.contains(part), "{part} is not in {text}");
     }
     for (id, subscription, expected) in [
