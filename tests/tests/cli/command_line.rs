@@ -5,7 +5,7 @@ use std::process::Output;
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, Fields, kind};
-use weir_tests::weir::{Home, Weir};
+use weir_tests::weir::{Home, Weir, binary, isolated};
 
 const TOPIC: &str = "persistent://public/default/lines";
 
@@ -170,6 +170,33 @@ fn topic_set_applies_all_changes_or_none() {
 }
 
 #[test]
+fn bash_completes_the_classes_topics_and_tables_of_the_server() {
+    let weir = Home::new().start();
+    run(&weir, &["topic", "create", "orders", "--partitions", "2"], 0);
+    run(&weir, &["topic", "create", "o;id"], 0);
+    let _ = weir.call("PUT", "/weir/v1/tables/plans?key=id", b"id\n1\n").ok();
+    let script = text(&run(&weir, &["completions", "bash"], 0).stdout);
+    // The words are split as bash splits them.
+    let url = format!("--url = http : //{} : {}", weir.admin.ip(), weir.admin.port());
+    for (words, expected) in [
+        ("extension logs weir.C", "weir.Cel"),
+        ("filter bind --topic o", "orders"),
+        ("consume public/default/o", "public/default/orders"),
+        ("table show p", "plans"),
+        ("filter bind --subs", "--subscription"),
+        ("topic stats no/such/o", ""),
+    ] {
+        let press_tab = format!(
+            "{script}\nCOMP_WORDS=(weir {url} {words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))\n\
+             $(complete -p weir | grep -o '_\\w*') weir \"${{COMP_WORDS[-1]}}\"; echo \"${{COMPREPLY[*]}}\""
+        );
+        let path = format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
+        let output = isolated("bash").args(["-c", &press_tab]).env("PATH", path).output().unwrap();
+        assert_eq!((text(&output.stdout).trim_end(), &*text(&output.stderr)), (expected, ""), "{words}");
+    }
+}
+
+#[test]
 fn usage_lists_only_required_arguments() {
     let weir = Home::new().start();
     // The server address comes from the environment, so the usage line omits it.
@@ -238,7 +265,9 @@ fn register_with_config_is_atomic() {
         rejection.contains("T") && rejection.contains("Z: ") && rejection.contains("at /minutes"),
         "{rejection}"
     );
-    for row in [&["configuration", r#"{"minutes":50}"#, "(set by rest)"][..], &["reads", "property delay"]] {
+    for row in
+        [&["configuration", r#"{"minutes":50}"#, "(set through the API)"][..], &["reads", "property delay"]]
+    {
         assert!(has_row(&shown, row), "no {row:?} in {shown}");
     }
     let inspected = text(&run(&weir, &["extension", "inspect", &path], 0).stdout);

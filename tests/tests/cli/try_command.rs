@@ -2,11 +2,13 @@
 
 pub(crate) mod with_clients;
 
+use std::os::unix::fs::DirEntryExt as _;
 use std::process::Output;
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::weir::{LONG_DEADLINE, binary, isolated};
+use weir_tests::projects::succeeded;
+use weir_tests::weir::{LONG_DEADLINE, SHARED_CODE_CACHE, binary, isolated};
 
 pub(crate) fn artifact(name: &str, form: Form) -> String {
     artifacts::path(name, form).display().to_string()
@@ -19,6 +21,7 @@ fn run(arguments: &[&str], lines: &[Value], code: i32) -> Output {
     std::fs::write(&input, lines.iter().map(|line| format!("{line}\n")).collect::<String>()).unwrap();
     let mut command = isolated(binary());
     command.arg("try").args(arguments).arg("--input").arg(input.path()).env(LONG_DEADLINE, "1");
+    command.env(SHARED_CODE_CACHE, weir_tests::target().join("compiled"));
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {output:?}");
     output
@@ -193,6 +196,26 @@ fn listers_answer_from_the_topics_of_the_input() {
 }
 
 #[test]
+fn component_is_compiled_once_for_its_user() {
+    let cache = tempfile::tempdir().unwrap();
+    let (component, input) = (artifact("late-flights", Form::Component), cache.path().join("input"));
+    std::fs::write(&input, r#"{"properties": {"delay": "90"}, "expect": "accept"}"#).unwrap();
+    // A compilation replaces the file.
+    let cached_file = || {
+        let mut command = isolated(binary());
+        command.args(["try", &component, "--input"]).arg(&input);
+        succeeded(&command.env(LONG_DEADLINE, "1").env("XDG_CACHE_HOME", cache.path()).output().unwrap());
+        let files = Vec::from_iter(std::fs::read_dir(cache.path().join("weir/compiled")).unwrap().flatten());
+        let [file] = &files[..] else { panic!("{files:?}") };
+        (file.path(), file.ino())
+    };
+    let first = cached_file();
+    assert_eq!(cached_file(), first);
+    std::fs::File::options().write(true).open(&first.0).unwrap().set_len(100).unwrap();
+    assert!(cached_file().0.metadata().unwrap().len() > 100);
+}
+
+#[test]
 fn mistakes_are_refused_with_their_cause() {
     let message = [json!({ "payload": "a" })];
     for (arguments, lines, reason) in [
@@ -202,6 +225,13 @@ fn mistakes_are_refused_with_their_cause() {
         (&["weir.Sql92"], &message, "pass a configuration with --config"),
         (&["weir.Sql92", "--config", r#"{"expression": "a >"}"#], &message, "rejects its configuration"),
         (&["weir.Sql92"], &[], "is empty"),
+        (&["--cel", "true", "--table", "t:id=/dev/null"], &message, "/dev/null: the file has no rows"),
+        (&["--cel", "'a' in table('t')"], &message, "pass it with --table t:KEY=FILE"),
+        (
+            &["--cel", "'a' in table('t')", "--from-manifest"],
+            &message,
+            r#"`tables = ["t:KEY=FILE"]` under [samples]"#,
+        ),
         (&["weir.Sql92"], &[json!({}), json!({ "expect": "pass" })], "line 2: invalid JSON message"),
         (&["weir.PropertyEquality"], &message, "a lister takes"),
         (&["weir.PropertyEquality"], &[json!({ "topic": "a" })], "the input has no request"),

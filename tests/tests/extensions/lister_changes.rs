@@ -132,6 +132,40 @@ fn change_of_listings_is_shown_and_can_be_undone() {
 }
 
 #[test]
+fn version_that_fails_on_a_recent_listing_needs_force() {
+    const CLASS: &str = "demo.AnyLister";
+    let good = artifacts::read("any-lister", Form::Component);
+    // This version asks for a property that the client does not send.
+    let mut bad = good.clone();
+    let starts = good.windows(5).enumerate().filter(|(_, text)| text == b"value");
+    starts.for_each(|(start, _)| bad[start] = b'w');
+    let weir = Home::new().start();
+    let _ = weir.register(CLASS, &good).ok();
+    run(&weir, &format!("listing use {CLASS}")).unwrap();
+    run(&weir, "topic create t -p team=red").unwrap();
+    let list = || run(&weir, "topic list -p do=with-property -p key=team -p value=red");
+    assert!(list().unwrap().contains("default/t"));
+
+    let manifest = weir.home().directory().join("manifest");
+    std::fs::create_dir(&manifest).unwrap();
+    std::fs::write(manifest.join("bad.wasm"), &bad).unwrap();
+    std::fs::write(
+        manifest.join("all.toml"),
+        format!("[[extensions]]\nclass = '{CLASS}'\nartifact = 'bad.wasm'\n"),
+    )
+    .unwrap();
+    let register = format!("extension register {}/bad.wasm", manifest.display());
+    assert!(output(&weir, &format!("{register} --dry-run")).contains("no walue"));
+    for command in [&register, &format!("apply {}", manifest.display())] {
+        assert_refused(run(&weir, command), "no walue). Correct it, or use --force");
+        assert_eq!(weir.active_checksum(CLASS), Some(artifacts::crc32(&good)));
+    }
+    assert!(list().unwrap().contains("default/t"));
+    output(&weir, &format!("{register} --force"));
+    assert_refused(list(), "no walue");
+}
+
+#[test]
 fn gain_of_an_empty_listing_is_shown_and_a_harmless_change_has_no_warning() {
     let weir = Home::new().start();
     run(&weir, "topic create t -p team=red").unwrap();

@@ -284,7 +284,7 @@ fn change_that_activates_a_rolled_back_version_warns_unless_it_is_forced() {
         assert_eq!(warnings(&format!("apply {}", write_manifest(&weir, version, version as u32).0)), 0);
     }
     let (manifest, file) = write_manifest(&weir, 2, 3);
-    assert!(run(&weir, "extension rollback demo.A").unwrap().contains("gets only a warning"));
+    assert!(run(&weir, "extension rollback demo.A").unwrap().contains("or change the class's configuration"));
     run(&weir, "extension rollback demo.A --config").unwrap();
     let refusal = run(&weir, &format!("extension register {file}")).unwrap_err();
     assert!(refusal.contains("is not accepted again"), "{refusal}");

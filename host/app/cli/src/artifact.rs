@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::FileTypeExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
 use serde_json::{Value, json};
@@ -19,14 +19,37 @@ use weir_text::ShellCommand;
 use weir_units::ByteSize;
 
 use super::arguments;
+use super::environment::env_var;
 use super::failure::Coded;
 use super::output::{self, Format};
+
+/// A command runs a component of at least this size as unoptimized code. Cranelift takes seconds for each megabyte.
+const LARGE_COMPONENT_BYTES: u64 = 1 << 20;
 
 /// A component to upload.
 pub(super) struct Component {
     pub(super) bytes: Vec<u8>,
     /// The evidence of its signatures, which the server verifies.
     pub(super) signature: Option<String>,
+}
+
+/// Returns the options of a registry in which a command loads `artifact`. Only its compiled code outlives `directory`.
+pub(super) fn local_options(directory: &Path, limits: Limits, artifact: &Path, optimize: bool) -> Options {
+    let is_large = artifact.metadata().is_ok_and(|file| file.len() >= LARGE_COMPONENT_BYTES);
+    Options {
+        // The largest possible limit, because the server enforces its own.
+        max_artifact_size: MAX_ARTIFACT_SIZE.0,
+        tiered_compilation: is_large && !optimize,
+        tier_up: false,
+        shared_cache: user_cache().map(|cache| cache.join("weir/compiled")),
+        ..Options::new(directory.to_owned(), limits)
+    }
+}
+
+/// Source: the XDG Base Directory Specification, which ignores a relative path.
+fn user_cache() -> Option<PathBuf> {
+    let in_home = std::env::home_dir().map(|home| home.join(".cache"));
+    env_var("XDG_CACHE_HOME").map(PathBuf::from).into_iter().chain(in_home).find(|path| path.is_absolute())
 }
 
 /// Loads an artifact in this process, using a temporary directory, and returns its metadata.
@@ -40,16 +63,14 @@ pub(super) fn inspect(file: &Path) -> anyhow::Result<Inspection> {
 /// Like [`inspect`], but errors name `display_path`.
 fn inspect_as(display_path: &Path, file: &Path) -> anyhow::Result<Inspection> {
     let dir = TempDir::new().context("cannot create a temporary directory to inspect the artifact")?;
-    let mut options = Options::new(dir.path().to_owned(), Limits::default());
-    // Use the largest possible limit, because the server enforces its own.
-    options.max_artifact_size = MAX_ARTIFACT_SIZE.0;
+    let options = local_options(dir.path(), Limits::default(), file, false);
     let extensions = Registry::open(options, Vec::new())
         .with_context(|| format!("cannot use {}", dir.path().display()))?;
     extensions.inspect(file).with_context(|| display_path.display().to_string())
 }
 
 /// Inspects the bytes to be uploaded, because `file` may have changed since it was read, or may be a pipe.
-fn inspect_bytes(bytes: &[u8], file: &Path) -> anyhow::Result<Inspection> {
+pub(super) fn inspect_bytes(bytes: &[u8], file: &Path) -> anyhow::Result<Inspection> {
     let mut copy = NamedTempFile::new().context("cannot create a temporary file to inspect the artifact")?;
     copy.write_all(bytes).with_context(|| format!("cannot write {}", copy.path().display()))?;
     inspect_as(file, &copy.into_temp_path())

@@ -36,7 +36,7 @@ pub(super) struct Replay {
     /// Topic whose stored messages are evaluated: a non-partitioned topic or a single partition.
     #[arg(long, value_parser = arguments::topic)]
     topic: String,
-    /// Use the class configuration from this subscription's binding.
+    /// Use the configuration that this subscription's binding gives the class.
     #[arg(short = 's', long)]
     subscription: Option<String>,
     /// Start position: earliest, a message ID (ledger:entry), or a time (2026-11-30T08:00:00Z, or
@@ -69,7 +69,7 @@ pub(super) fn list_note(extension: &Extension) -> Option<String> {
     let diff = ShellCommand::new("weir extension diff").arg(class);
     candidate
         .is_object()
-        .then(|| format!("{class}: candidate {version} in shadow mode, state {state} ({diff})"))
+        .then(|| format!("{class} has the candidate {version} ({state}); to compare it, run {diff}"))
 }
 
 pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) -> anyhow::Result<()> {
@@ -80,7 +80,7 @@ pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) ->
     if let Some(reason) = released::candidate_stop(&state) {
         let rollback = ShellCommand::new("weir extension rollback").arg(class);
         output::note(&format!(
-            "warning: shadow mode had stopped it, because {reason}; {rollback} undoes the promotion"
+            "warning: weir had stopped the candidate, because {reason}. To undo the promotion, run {rollback}"
         ));
     }
     if global.output == Format::Json {
@@ -159,9 +159,11 @@ impl Replay {
                         output::line("");
                     }
                     print(&diff);
-                    let unreadable = line.unreadable.unwrap_or(0);
-                    let ended = line.ended.unwrap_or_default();
-                    output::paragraph(&format!("ended: {ended}; {unreadable} messages could not be decoded"));
+                    output::paragraph(&format!("the replay has ended: {}", line.ended.unwrap_or_default()));
+                    if let Some(unreadable @ 1..) = line.unreadable {
+                        let messages = output::pluralize(unreadable, "message", "messages");
+                        output::line(&format!("{messages} could not be decoded"));
+                    }
                 }
                 return Ok(());
             }
@@ -202,12 +204,16 @@ fn print(diff: &Diff) {
     for differing in &diff.differences {
         table.row([arrow(&differing.in_force, &differing.candidate), differing.messages.to_string()]);
     }
-    table.pairs([("skipped", diff.skipped.to_string()), ("not evaluated", diff.unreached.to_string())]);
+    table.pairs([
+        ("skipped to save time", diff.skipped.to_string()),
+        ("not evaluated", diff.unreached.to_string()),
+    ]);
     table.print();
     for failure in &diff.failures {
-        let (kind, messages, reason) = (&failure.kind, failure.messages, &failure.last_reason);
+        let (kind, reason) = (&failure.kind, &failure.last_reason);
+        let messages = output::pluralize(failure.messages, "message", "messages");
         output::paragraph(&format!(
-            "the candidate failed on {messages} messages ({kind}); last error: {reason}"
+            "the candidate failed on {messages} ({kind}), most recently with: {reason}"
         ));
     }
 }

@@ -5,6 +5,7 @@ mod show;
 
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use clap::Subcommand;
 use serde_json::Value;
 use weir_client::admin::ManifestOptions;
@@ -21,8 +22,7 @@ use super::{arguments, artifact, candidate, manifest};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Extension {
-    /// List extensions with their class, form, version, digest and state, plus missing classes and rejected
-    /// files. The lister in use is marked.
+    /// List the extensions, the classes that are missing, and the plugin files that are not active.
     #[command(after_help = "Example:\n  weir extension list -o json")]
     List,
     /// Show the state, limits, counters and versions of an extension. JSON output has further details.
@@ -35,8 +35,7 @@ pub(super) enum Extension {
         #[arg(long, value_name = "TOPIC@GROUP")]
         scope: Option<String>,
     },
-    /// Show the log of an extension: time, level, version, topic, subscription and text. Only recent lines
-    /// are retained.
+    /// Show what an extension has logged recently, and its failed calls.
     #[command(
         after_help = "Examples:\n  weir extension logs demo.LateFlights -n 20\n  weir extension logs demo.LateFlights -f -o json"
     )]
@@ -50,6 +49,9 @@ pub(super) enum Extension {
         /// Number of recent lines to show first. At most 1000 are retained.
         #[arg(short = 'n', long, value_name = "N", default_value_t = 100, value_parser = arguments::number, allow_negative_numbers = true)]
         lines: u64,
+        /// Show the log of the candidate, replays and dry runs, instead of the active version's.
+        #[arg(long)]
+        shadow: bool,
     },
     /// Register a component with the running server, replacing the active version of its class.
     #[command(
@@ -80,7 +82,7 @@ pub(super) enum Extension {
         /// Class name.
         #[arg(value_parser = arguments::class)]
         class: String,
-        /// Activate without a trial, even if this artifact was rolled back or rejects a binding's
+        /// Activate it without a trial, even if it was rolled back, fails on recent listings, or rejects a binding's
         /// configuration.
         #[arg(long)]
         force: bool,
@@ -88,8 +90,7 @@ pub(super) enum Extension {
     /// Evaluate stored messages with both the candidate and the active version of a class, without delivering
     /// them.
     Replay(Replay),
-    /// Roll back to the previous version, and print the commands that recover rejected messages. Uploading the current
-    /// version again then needs --force, unless the class's configuration, limits or grants have changed.
+    /// Restore the previous version, and print the commands that return the messages that were rejected.
     #[command(
         after_help = "Examples:\n  weir extension rollback demo.LateFlights --rewind\n  weir extension rollback demo.LateFlights --to 1.2.0+3fa9c1d2\n  weir extension rollback demo.LateFlights --config --rewind\n  weir extension rollback demo.LateFlights --config --to 5d41402a"
     )]
@@ -101,30 +102,28 @@ pub(super) enum Extension {
         /// a binding unless its failure policy is `deliver`.
         #[arg(long)]
         force: bool,
-        /// Go no further back, but accept what a failed trial has restored. That resumes the subscriptions that the
-        /// automatic rollback has paused.
+        /// Keep the version that weir has restored after a failed trial, and resume the subscriptions that it has paused.
         #[arg(long, conflicts_with_all = ["force", "to", "rewind"])]
         accept: bool,
         /// Restore this version from weir extension show, and discard the later ones. With --config, restore this
         /// configuration. Safe to repeat.
         #[arg(long, value_name = "VERSION")]
         to: Option<String>,
-        /// Restore the previous configuration of the class instead, and keep its version. Without --to, a repetition goes
-        /// further back.
+        /// Restore the previous configuration instead of the previous version. Each repetition goes further back, unless
+        /// you add --to.
         #[arg(long, conflicts_with_all = ["accept", "force"])]
         config: bool,
         #[command(flatten)]
         recover: Recover,
     },
-    /// Let this server call a native library again that has crashed it. If the cause remains, it crashes again.
+    /// Activate a native library again after it has crashed this server. Remove the cause first.
     #[command(after_help = "Example:\n  weir extension activate demo.LateFlights")]
     Activate {
         /// Class name.
         #[arg(value_parser = arguments::class)]
         class: String,
     },
-    /// Configure a registered extension. The configuration is validated against its schema and takes effect
-    /// immediately.
+    /// Set the configuration of a class. It takes effect at once, if it is valid.
     #[command(
         after_help = "Examples:\n  weir extension configure demo.LateFlights '{\"minutes\": 30}'\n  weir extension configure weir.Tag --clear"
     )]
@@ -177,7 +176,7 @@ impl Extension {
             }
             Self::List => list(global).await,
             Self::Show { class, scope } => show(global, &class, scope.as_deref()).await,
-            Self::Logs { class, follow, lines } => logs(global, &class, follow, lines).await,
+            Self::Logs { class, follow, lines, shadow } => logs(global, &class, follow, lines, shadow).await,
             Self::Diff { class } => candidate::diff(global, &class).await,
             Self::Promote { class, force } => candidate::promote(global, &class, force).await,
             Self::Replay(replay) => replay.run(global).await,
@@ -195,7 +194,10 @@ impl Extension {
                 confirm(global.output, &format!("{class} is active again"))
             }
             Self::Configure { class, config: Some(config), dry_run: true, .. } => {
-                preview_config(global, class, read_config(&config)?).await
+                let mut extension = model::ManifestExtension::default();
+                extension.class = class;
+                extension.config = Some(read_config(&config)?);
+                preview(global, extension, &[], false).await
             }
             Self::Configure { class, config: Some(config), .. } => {
                 let config = read_config(&config)?;
@@ -223,14 +225,18 @@ impl Extension {
     }
 }
 
-/// Compares a manifest that has only this configuration.
-async fn preview_config(global: &GlobalOptions, class: String, config: Value) -> anyhow::Result<()> {
-    let (mut extension, mut wanted, mut options) =
-        (model::ManifestExtension::default(), model::Manifest::default(), ManifestOptions::default());
-    options.tenant = class.split_once('@').map(|(_, tenant)| tenant.to_owned());
-    (extension.class, extension.config) = (class, Some(config));
+/// Compares a manifest that has only this extension.
+async fn preview(
+    global: &GlobalOptions,
+    extension: model::ManifestExtension,
+    artifacts: &[Bytes],
+    force: bool,
+) -> anyhow::Result<()> {
+    let (mut wanted, mut options) = (model::Manifest::default(), ManifestOptions::default());
+    options.tenant = extension.class.split_once('@').map(|(_, tenant)| tenant.to_owned());
+    options.force = force;
     wanted.extensions.push(extension);
-    manifest::preview_part(&global.admin()?, global, &wanted, &[], &options).await
+    manifest::preview_part(&global.admin()?, global, &wanted, artifacts, &options).await
 }
 
 async fn list(global: &GlobalOptions) -> anyhow::Result<()> {
@@ -307,9 +313,13 @@ async fn show(global: &GlobalOptions, class: &str, scope: Option<&str>) -> anyho
     output::result(global.output, &extension, show::print)
 }
 
-async fn logs(global: &GlobalOptions, class: &str, follow: bool, n: u64) -> anyhow::Result<()> {
+async fn logs(global: &GlobalOptions, class: &str, follow: bool, n: u64, shadow: bool) -> anyhow::Result<()> {
     let n = usize::try_from(n).unwrap_or(usize::MAX);
-    let mut lines = global.admin()?.extension_logs(class, n, follow).await?;
+    let admin = global.admin()?;
+    let mut lines = match shadow {
+        true => admin.candidate_logs(class, n, follow).await?,
+        false => admin.extension_logs(class, n, follow).await?,
+    };
     while let Some(entry) = lines.next().await? {
         if global.output == Format::Json {
             output::json_line(&entry)?;
@@ -341,8 +351,7 @@ async fn roll_back(
     } else {
         confirm(global.output, &format!("rolled back {class} to version {to}{config_note}"))?;
         let refusal = format!(
-            "version {from} can be activated again only with --force; but once the class's configuration, limits or \
-             grants have changed, an upload of it gets only a warning"
+            "weir now refuses version {from}, unless you use --force or change the class's configuration, limits or grants"
         );
         confirm(global.output, &refusal)?;
     }
@@ -374,9 +383,7 @@ async fn roll_back_config(
         confirm(global.output, &format!("nothing changed, because {class} already has {active}"))?;
         if to.is_none() {
             let show = ShellCommand::new("weir extension show").arg(class);
-            let advice = format!(
-                "the later ones were undone when it became active again; if it is wrong, add --to with another one from `{show}`"
-            );
+            let advice = format!("to restore another configuration, add --to with one that `{show}` lists");
             confirm(global.output, &advice)?;
         }
     }

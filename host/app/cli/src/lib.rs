@@ -8,6 +8,7 @@ mod arguments;
 mod artifact;
 mod audit;
 mod candidate;
+mod completion;
 mod config;
 mod config_argument;
 mod consume;
@@ -142,7 +143,7 @@ enum Command {
     /// Check a configuration file, or print the effective configuration.
     #[command(subcommand)]
     Config(config::Config),
-    /// Print a shell completion script.
+    /// Print a script that completes commands, classes, topics and tables in a shell.
     #[command(after_help = "Example:\n  weir completions bash > /etc/bash_completion.d/weir")]
     Completions {
         /// Shell to generate completions for.
@@ -159,13 +160,16 @@ enum Command {
 /// Parses the process arguments and runs the command.
 pub fn main(version: &'static str) -> ExitCode {
     weir_host::run_child_if_requested();
-    let definition = || help::grouped(Cli::command().version(version));
+    completion::answer_if_requested();
+    let definition = || help::arranged(Cli::command().version(version));
     let parsed = definition().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches));
     let Cli { global, command } = match parsed {
         Ok(cli) => cli,
         // Usage errors exit with code 2, and help requests with 0.
         Err(error) if error.use_stderr() && requests_json() => return failure::print_usage_error(&error),
-        Err(error) => failure::escape_arguments(error).exit(),
+        Err(error) => {
+            failure::escape_arguments(help::suggest_command(error, definition(), std::env::args_os())).exit()
+        }
     };
     let is_client_command = !matches!(
         command,
@@ -185,12 +189,7 @@ pub fn main(version: &'static str) -> ExitCode {
     let default_code = if is_server { ErrorCode::Other } else { ErrorCode::Invalid };
     let result = match command {
         _ if is_client_command && let Some(reason) = misspelled_variable(&global) => Err(anyhow!(reason)),
-        Command::Completions { shell } => {
-            let mut text = Vec::new();
-            clap_complete::generate(shell, &mut definition(), "weir", &mut text);
-            output::write(&String::from_utf8_lossy(&text));
-            Ok(())
-        }
+        Command::Completions { shell } => completion::script(shell).map(|script| output::write(&script)),
         Command::Manual { directory } => clap_mangen::generate_to(definition(), &directory)
             .with_context(|| format!("cannot write the manual pages to {}", directory.display())),
         Command::Serve(serve) => {

@@ -12,7 +12,7 @@ use weir_text::ShellCommand;
 
 use super::environment::env_var;
 use super::global_options::GlobalOptions;
-use super::output;
+use super::{output, try_extension};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  weir new urgent --lang python")]
@@ -66,7 +66,7 @@ impl New {
             if let Some(root) = &workspace {
                 output::line(&format!("added it to the Cargo workspace in {root}"));
             }
-            output::paragraph(&format!("Next, in {dir}:"));
+            output::paragraph(&format!("Next, run these in {dir}:"));
             output::line("  weir build");
             let artifact = format!("dist/{name}.wasm");
             output::line(&format!(
@@ -84,12 +84,14 @@ fn directory_name(dir: &Path) -> anyhow::Result<String> {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  weir build urgent")]
+#[command(
+    after_help = "Example:\n  weir build urgent\n\nThe samples run with the options of weir try that [samples] sets in the project's weir.toml."
+)]
 pub(super) struct Build {
     /// Directory of the project. The component is written to `dist/NAME.wasm` in it.
     #[arg(default_value = ".")]
     dir: PathBuf,
-    /// Build the native library `dist/NAME.so` too (Rust only). A component that fails is then omitted.
+    /// Also build the native library `dist/NAME.so` (Rust only). If the component then fails, only the library is written.
     #[arg(long)]
     native: bool,
     /// Leave your own code unoptimized, so that a backtrace shows all its functions (Rust only).
@@ -99,7 +101,7 @@ pub(super) struct Build {
     /// the project]
     #[arg(long, value_name = "DIR")]
     tools_dir: Option<PathBuf>,
-    /// Fail on a warning, such as a type error or a sample message with the wrong verdict, and write no artifact.
+    /// Fail, and write nothing, if there is a warning, such as a type error or a sample with the wrong verdict.
     #[arg(long)]
     strict: bool,
     /// Do not run the sample messages in `messages.jsonl`.
@@ -117,6 +119,7 @@ impl Build {
             debug: self.debug,
             tools_dir,
             sample_runner,
+            sample_arguments: try_extension::sample_arguments(&Manifest::read(&self.dir)?.samples)?,
             strict: self.strict,
         };
         let start = Instant::now();
@@ -124,7 +127,7 @@ impl Build {
         let warnings = match artifacts.warnings.len() as u64 {
             0 => String::new(),
             count => {
-                format!(" with {}; --strict would fail", output::pluralize(count, "warning", "warnings"))
+                format!(" with {}", output::pluralize(count, "warning", "warnings"))
             }
         };
         output::note(&format!("Finished in {:.1} s{warnings}", start.elapsed().as_secs_f64()));

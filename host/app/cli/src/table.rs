@@ -40,7 +40,7 @@ pub(super) enum Table {
         #[arg(allow_negative_numbers = true)]
         key: String,
     },
-    /// Restore the previous version, discard the active one, and print the commands that recover rejected messages.
+    /// Restore the previous version, discard the active one, and print the commands that return the messages that were rejected.
     #[command(
         after_help = "Examples:\n  weir table rollback opted-out --rewind\n  weir table rollback opted-out --to 3fa9c1d2"
     )]
@@ -61,7 +61,7 @@ pub(super) enum Table {
 #[derive(Debug, Args)]
 pub(super) struct Name {
     /// Table name. A tenant's table is named NAME@TENANT.
-    #[arg(value_parser = arguments::table)]
+    #[arg(value_name = "TABLE", value_parser = arguments::table)]
     name: String,
 }
 
@@ -87,8 +87,8 @@ pub(super) struct Put {
     /// Fail unless the file has exactly this many distinct keys.
     #[arg(long, value_name = "N", value_parser = arguments::number)]
     expect_rows: Option<u64>,
-    /// Pause the subscriptions that read the table unless it is put again within this time. The limit stays until it is
-    /// set to none.
+    /// Time within which the table must be put again. Otherwise the subscriptions that read it pause. It also applies
+    /// to later puts, until you set it to none.
     #[arg(long, value_name = "DURATION", value_parser = arguments::max_age)]
     max_age: Option<u64>,
     /// Accept a file that is empty, drops more than half of the rows or a column, has another key column, or makes the
@@ -191,7 +191,7 @@ fn describe_change(outcome: &str, TableDetails { name, active, .. }: &TableDetai
         format!("{}, version {}", pluralize(active.rows, "row", "rows"), version_label(&active.sha256));
     match outcome {
         "unchanged" => format!("the table {name} already has {version}; nothing changed"),
-        "renewed" => format!("renewed the table {name}: {version}, unchanged"),
+        "renewed" => format!("renewed the table {name}, whose rows are the same: {version}"),
         _ => format!("{} the table {name}: {version}", outcome.replace('-', " ")),
     }
 }
@@ -209,7 +209,11 @@ fn print_list(TableList { tables, .. }: &TableList) {
             problem.clone().unwrap_or_else(|| "ok".to_owned()),
         ]);
     }
-    if tables.is_empty() { output::line("no tables; weir table put creates one") } else { list.print() }
+    if tables.is_empty() {
+        output::line("there are no tables; create one with weir table put")
+    } else {
+        list.print()
+    }
 }
 
 fn print_details(table: &TableDetails) {

@@ -3,13 +3,14 @@
 //! For a filter, `sample` reads the messages, `formats` says how to decode them, `evaluate` calls it and `filter`
 //! prints the results. `transform` adds what a transform makes of them. `lister` does all that for a lister. `tables` loads
 //! the lookup tables, and `subscription` a subscription's properties. `report` has the output that both kinds share, and
-//! `advice` their warnings about limits.
+//! `advice` their warnings about limits. `options` has what `weir build` can set too.
 
 mod advice;
 mod evaluate;
 mod filter;
 mod formats;
 mod lister;
+mod options;
 mod report;
 mod required;
 mod sample;
@@ -33,23 +34,16 @@ use weir_filter::HashKey;
 use weir_host::Host;
 use weir_host::unstable::{Opening, Parts, Settings};
 use weir_model::ErrorCode;
-use weir_registry::{ConfiguredExtension, ExtensionInfo, Options, Registry};
-use weir_runtime::{Grant, Limits, LogCapture};
-use weir_server::config::MAX_ARTIFACT_SIZE;
+use weir_registry::{ConfiguredExtension, ExtensionInfo, Registry};
+use weir_runtime::{Limits, LogCapture};
 use weir_types::{ClassName, Kind};
-use weir_units::{ByteSize, duration};
 
-use self::formats::PayloadOptions;
-use self::tables::TableFile;
-use super::arguments;
+pub(super) use self::options::sample_arguments;
+use self::options::{RunOptions, Source};
 use super::config_argument::read_config;
 use super::failure::Coded;
 use super::global_options::GlobalOptions;
-use super::output;
-
-/// Components of at least this size run unoptimized code unless `--optimize` is given. Cranelift takes seconds
-/// for each megabyte.
-const LARGE_COMPONENT_BYTES: u64 = 1 << 20;
+use super::{arguments, artifact, output};
 
 /// The name that a filter sees without `--subscription`.
 const DEFAULT_SUBSCRIPTION: &str = "try";
@@ -63,10 +57,10 @@ const DEFAULT_SUBSCRIPTION: &str = "try";
          {\"properties\": {…}}, \"expect\": [\"a\"]}. The command fails if an expectation is not met."
 )]
 pub(super) struct Try {
-    /// Component, native library, or the name of a built-in class. A native library runs with your permissions.
+    /// File of a component or native library, or name of a built-in class. A native library runs with your permissions.
     #[arg(value_name = "ARTIFACT|CLASS", required_unless_present = "cel")]
     artifact: Option<PathBuf>,
-    /// Try a CEL expression. Short for weir.Cel with this expression.
+    /// Try this CEL expression instead of an extension.
     #[arg(long, value_name = "EXPRESSION", conflicts_with_all = ["artifact", "config"])]
     cel: Option<String>,
     /// File with one JSON object on each line, or - for standard input.
@@ -78,33 +72,11 @@ pub(super) struct Try {
     /// Number of messages to take from --topic.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 100, conflicts_with = "input", value_parser = arguments::number)]
     last: u64,
-    /// Subscription name that the filter sees, unless a line sets another. With --topic, it also gets that
-    /// subscription's properties [default: try]
-    #[arg(short = 's', long)]
-    subscription: Option<String>,
-    /// Configuration: inline JSON or the path of a JSON file.
-    #[arg(long, value_name = "FILE|JSON")]
-    config: Option<String>,
-    /// A lookup table, with its key column and its file. May be repeated. With --topic, other tables come from the server.
-    #[arg(long = "table", value_name = "NAME:KEY=FILE")]
-    tables: Vec<TableFile>,
-    /// Time limit for each message or listing. Defaults to the server's default.
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
-    deadline: Option<Duration>,
-    /// Memory limit of a component. Defaults to the server's default.
-    #[arg(long, value_name = "SIZE")]
-    memory: Option<ByteSize>,
-    /// Capability to grant to a component: clock, for a precision beyond milliseconds.
-    #[arg(long = "grant", value_name = "NAME", value_parser = |name: &str| serde_json::from_value::<Grant>(json!(name)))]
-    grants: Vec<Grant>,
-    /// Wait for optimized code for a component of 1 MiB or more, to measure the cost that it has in a server.
-    #[arg(long)]
-    optimize: bool,
-    /// File with the secret of the action hash of weir.Redact.
-    #[arg(long, value_name = "FILE")]
-    hash_key_file: Option<PathBuf>,
     #[command(flatten)]
-    payloads: PayloadOptions,
+    options: RunOptions,
+    /// Set by `weir build`, whose user can set the options only in the project's manifest.
+    #[arg(long, hide = true)]
+    from_manifest: bool,
 }
 
 /// The extension to try, in a temporary host.
@@ -113,6 +85,7 @@ struct LocalExtension {
     class: ClassName,
     config: Value,
     limits: Limits,
+    source: Source,
     log: &'static LogCapture,
     /// Declared last, so that the registry stops compiling before its directory is removed.
     _directory: TempDir,
@@ -126,13 +99,13 @@ struct InputLine {
 
 impl Try {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
-        let config = match (&self.cel, &self.config) {
+        let config = match (&self.cel, &self.options.config) {
             (Some(expression), _) => json!({ "expression": expression }),
             (None, Some(config)) => read_config(config)?,
             (None, None) => json!({}),
         };
-        let settings = self.payloads.settings()?;
-        let name = self.subscription.as_deref().unwrap_or(DEFAULT_SUBSCRIPTION);
+        let settings = self.options.payloads.settings()?;
+        let name = self.options.subscription.as_deref().unwrap_or(DEFAULT_SUBSCRIPTION);
         let Some(input) = &self.input else {
             let topic = self.topic.as_deref().expect("clap requires --input or --topic");
             let admin = global.admin()?;
@@ -146,7 +119,7 @@ impl Try {
             };
             extension.fetch_tables(&admin).await?;
             let configured = extension.without_tables(kind)?;
-            let chosen = self.subscription.as_deref();
+            let chosen = self.options.subscription.as_deref();
             let notes = subscription::add_properties(&admin, chosen, configured.reads(), &mut samples).await;
             let result = filter::run(&extension, samples, global.output).await;
             notes.iter().for_each(|note| output::note(note));
@@ -166,33 +139,24 @@ impl Try {
     }
 
     fn load(&self, config: Value) -> anyhow::Result<LocalExtension> {
-        let defaults = Limits::default();
-        let limits = Limits {
-            deadline: self.deadline.unwrap_or(defaults.deadline),
-            memory: self.memory.map_or(defaults.memory, ByteSize::bytes),
-            grants: self.grants.iter().copied().collect(),
-            ..defaults
-        };
+        let limits = self.options.limits();
         let directory = TempDir::new().context("cannot create a temporary directory")?;
         let artifact = self.artifact.as_deref().unwrap_or(Path::new("weir.Cel"));
-        let is_large = artifact.metadata().is_ok_and(|file| file.len() >= LARGE_COMPONENT_BYTES);
-        let options = Options {
-            max_artifact_size: MAX_ARTIFACT_SIZE.0,
-            tiered_compilation: is_large && !self.optimize,
-            ..Options::new(directory.path().to_owned(), limits)
-        };
+        let options = artifact::local_options(directory.path(), limits, artifact, self.options.optimize);
         let key = self
+            .options
             .hash_key_file
             .as_deref()
             .map(|file| read_hash_key(file).with_context(|| file.display().to_string()));
         let host = Opening::start(Settings { hash_key: key.transpose()?, ..Settings::new(options) })
             .map(|opening| opening.without_plugins().finish())
             .with_context(|| format!("cannot use {}", directory.path().display()))?;
-        self.tables.iter().try_for_each(|table| table.load(Parts::of(&host)))?;
+        self.options.tables.iter().try_for_each(|table| table.load(Parts::of(&host)))?;
         let log = LogCapture::start();
         let class = activate(&Parts::of(&host).registry, artifact, &config);
         report::print_startup_log(log);
-        Ok(LocalExtension { class: class?, host, config, limits, log, _directory: directory })
+        let source = if self.from_manifest { Source::Manifest } else { Source::Arguments };
+        Ok(LocalExtension { class: class?, host, config, limits, source, log, _directory: directory })
     }
 }
 
@@ -216,7 +180,9 @@ impl LocalExtension {
 
     fn without_tables(&self, kind: Kind) -> anyhow::Result<Arc<ConfiguredExtension>> {
         match self.parts().registry.configured(&self.class, kind, Some(&self.config)) {
-            Err(error) if self.config == json!({}) => bail!("{error}; pass a configuration with --config"),
+            Err(error) if self.config == json!({}) => {
+                bail!("{error}; pass a configuration {}", self.source.phrase("--config", "config = { … }"))
+            }
             result => Ok(result?),
         }
     }

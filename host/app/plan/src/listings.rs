@@ -19,7 +19,7 @@ use weir_text::ShellCommand;
 use weir_types::{ClassName, TopicName};
 
 use crate::context::Instance;
-use crate::error::{PlanError, PlanResult};
+use crate::error::{ErrorKind, PlanError, PlanResult};
 use crate::preview::extent::CONCURRENCY;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,6 +41,8 @@ pub struct Compared {
     pub change: ListingChange,
     /// Whether only tables change, and would hide most topics.
     has_bad_tables: bool,
+    /// A listing that the lister in use answers, and on which its new version fails.
+    failure_of_version: Option<String>,
 }
 
 impl Side {
@@ -93,9 +95,14 @@ impl Side {
 }
 
 impl Compared {
-    /// Refuses tables that would hide most topics, as a table that lacks most rows is refused. Another lister or
-    /// configuration usually narrows the listings on purpose.
-    pub fn check_tables(&self) -> PlanResult<()> {
+    /// Refuses a new version of the lister that has failed, and tables that would hide most topics, as a table that lacks
+    /// most rows is refused. Another lister or configuration usually narrows the listings on purpose.
+    pub fn check(&self) -> PlanResult<()> {
+        if let Some(failure) = &self.failure_of_version {
+            return Err(PlanError::needs_force(format!(
+                "nothing was changed, because with the new version {failure}. Correct it, or use --force"
+            )));
+        }
         if !self.has_bad_tables {
             return Ok(());
         }
@@ -125,13 +132,14 @@ pub fn compare(instance: &Instance, sides: [Side; 2]) -> BoxFuture<'_, Option<Co
             return None;
         }
         let deadline = Instant::now() + TIMEOUT;
-        let mut change = tally(instance, &sides, instance.listing.recent(), deadline).await;
+        let (mut change, mut failure) = tally(instance, &sides, instance.listing.recent(), deadline).await;
         // An operator's own listing may be the only one, and be empty.
         let (were_empty, mut hides_most) = (change.listed == 0, change.loses_most());
         change.of_clients = true;
         if were_empty || changes_only_tables {
             let sample = timeout_at(deadline, suggested::sample(instance, &sides, &listers)).await;
-            let mut all = tally(instance, &sides, sample.unwrap_or_default(), deadline).await;
+            let (mut all, simulated) = tally(instance, &sides, sample.unwrap_or_default(), deadline).await;
+            failure = failure.or(simulated);
             // The recent clients may be few: their topics may only move to others, and those of the others may be lost.
             let have_moved = all.lost > 0 && all.gained >= all.lost.div_ceil(2);
             hides_most = all.loses_most() || (hides_most && !have_moved);
@@ -147,22 +155,25 @@ pub fn compare(instance: &Instance, sides: [Side; 2]) -> BoxFuture<'_, Option<Co
         let commands = undo.into_iter().map(|step| step.map(|command| command.to_string()));
         change.undo =
             commands.collect::<Option<Vec<_>>>().filter(|it| !it.is_empty()).map(|it| it.join(" && "));
-        Some(Compared { change, has_bad_tables: changes_only_tables && hides_most })
+        let is_new_version = matches!(settings, [Some(old), Some(new)] if old.0 == new.0 && old.1 != new.1);
+        let failure_of_version = failure.filter(|_| is_new_version);
+        Some(Compared { change, has_bad_tables: changes_only_tables && hides_most, failure_of_version })
     })
 }
 
+/// Also returns the first failure of the second lister itself, as opposed to the cluster or a limit.
 async fn tally(
     instance: &Instance,
     [old, new]: &[Side; 2],
     sample: Sample,
     deadline: Instant,
-) -> ListingChange {
+) -> (ListingChange, Option<String>) {
     let work = sample.iter().map(|listing| {
         async move { (listing, old.list(instance, listing).await, new.list(instance, listing).await) }.boxed()
     });
     let mut results = stream::iter(Vec::from_iter(work)).buffered(CONCURRENCY);
     let (mut change, mut examples) = (ListingChange::default(), [Vec::new(), Vec::new()]);
-    let (mut failure, mut unexamined) = (None, None);
+    let (mut failure, mut failure_of_lister, mut unexamined) = (None, None, None);
     loop {
         let Ok(result) = timeout_at(deadline, results.next()).await else {
             unexamined = Some(format!("the preview stopped at the limit of {} s", TIMEOUT.as_secs()));
@@ -172,9 +183,11 @@ async fn tally(
         if let (Err(_), Err(error)) = (&before, &after) {
             unexamined.get_or_insert_with(|| error.reason.clone());
         } else if let Err(error) = &after {
-            failure.get_or_insert_with(|| {
-                format!("the listing of {} fails: {}", describe(listing), error.reason)
-            });
+            let text = || format!("the listing of {} fails: {}", describe(listing), error.reason);
+            failure.get_or_insert_with(text);
+            if error.kind == ErrorKind::Internal {
+                failure_of_lister.get_or_insert_with(text);
+            }
         }
         let [before, after] = [before, after].map(Result::unwrap_or_default);
         change.compared += u64::from(!before.is_empty() || !after.is_empty());
@@ -192,7 +205,7 @@ async fn tally(
     change.examples = examples.concat();
     change.warnings.extend(failure);
     change.warnings.extend(unexamined.map(|reason| format!("some listings could not be compared: {reason}")));
-    change
+    (change, failure_of_lister)
 }
 
 fn describe((client, query): &(Client, Query)) -> String {

@@ -228,6 +228,22 @@ impl Admin {
             .await
     }
 
+    /// Like [`extension_logs`](Self::extension_logs), for what the class's candidates, replays and dry runs have logged.
+    ///
+    /// # Errors
+    /// Same as `extension_logs`.
+    pub async fn candidate_logs(
+        &self,
+        class: &str,
+        n: usize,
+        follow: bool,
+    ) -> Result<Lines<LogLine>, AdminError> {
+        let [a, b, c, class] = extension(class);
+        let (n, follow) = (n.to_string(), follow.to_string());
+        let query = [("lines", n.as_str()), ("follow", follow.as_str()), ("shadow", "true")];
+        self.lines(self.call(Method::GET, &[a, b, c, class, "logs"], &query)).await
+    }
+
     /// Returns the configuration of a class.
     ///
     /// # Errors

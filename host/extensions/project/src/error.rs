@@ -35,7 +35,7 @@ pub enum Error {
         status: Option<u16>,
     },
     /// A strict build had warnings, which it has reported.
-    #[error("--strict allows no warnings, so no artifact was written: {}", .0.join("; "))]
+    #[error("no artifact was written, because --strict allows no warnings: {}", .0.join("; "))]
     Strict(Vec<String>),
     /// A file could not be accessed.
     #[error("cannot {action} {}", path.display())]

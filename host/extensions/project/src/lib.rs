@@ -24,6 +24,7 @@ pub use error::Error;
 pub use languages::Language;
 pub use manifest::{Kind, Manifest};
 pub use project::{Artifacts, BuildOptions, build, create};
+pub use samples::SampleOption;
 
 /// The contract that components implement.
 const WIT: &str = include_str!("../../../../wit/weir.wit");

@@ -1,11 +1,13 @@
 //! A project's manifest, `weir.toml`.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
 use serde::Deserialize;
+use toml::Spanned;
 
-use crate::samples::SampleOptions;
+use crate::samples::SampleOption;
 use crate::{Error, Language};
 
 const FILE_NAME: &str = "weir.toml";
@@ -63,7 +65,8 @@ pub struct Manifest {
     pub(crate) kind: Kind,
     /// In a Java project with several extensions, the one to build.
     pub(crate) class: Option<String>,
-    pub(crate) samples: SampleOptions,
+    /// The options with which a build runs the samples.
+    pub samples: Vec<SampleOption>,
 }
 
 /// A server's configuration can have the same file name. Unlike a project's, it consists of sections.
@@ -82,7 +85,7 @@ struct ManifestFile {
     kind: Kind,
     class: Option<String>,
     #[serde(default)]
-    samples: SampleOptions,
+    samples: BTreeMap<Spanned<String>, serde_json::Value>,
 }
 
 impl Manifest {
@@ -100,11 +103,14 @@ impl Manifest {
                  {MAX_NAME_LEN} ASCII letters, digits, hyphens and underscores"
             )));
         }
-        Ok(Self { name: name.to_owned(), language, kind, class: None, samples: SampleOptions::default() })
+        Ok(Self { name: name.to_owned(), language, kind, class: None, samples: Vec::new() })
     }
 
     /// Reads the manifest of the project in `dir`.
-    pub(crate) fn read(dir: &Path) -> Result<Self, Error> {
+    ///
+    /// # Errors
+    /// Fails if it is missing or not valid.
+    pub fn read(dir: &Path) -> Result<Self, Error> {
         let path = dir.join(FILE_NAME);
         let text = weir_text::read(&path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Error::Invalid(format!(
@@ -120,15 +126,23 @@ impl Manifest {
                 path.display()
             )));
         }
+        let place = |offset: usize| {
+            let line = text.get(..offset).unwrap_or_default().matches('\n').count() + 1;
+            format!("{}:{line}", path.display())
+        };
         let file: ManifestFile = toml::from_str(&text).map_err(|error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            let line = before.matches('\n').count() + 1;
-            Error::Invalid(format!("{}:{line}: {}", path.display(), error.message()))
+            let place = place(error.span().map_or(0, |span| span.start));
+            Error::Invalid(format!("{place}: {}", error.message()))
         })?;
+        let samples = Vec::from_iter(file.samples.into_iter().map(|(key, value)| SampleOption {
+            place: place(key.span().start),
+            key: key.into_inner(),
+            value,
+        }));
         Language::named(&file.language)
             .and_then(|language| Self::new(&file.name, language, file.kind))
             .and_then(|manifest| match (&file.class, manifest.language.name) {
-                (None, _) | (_, "java") => Ok(Self { class: file.class, samples: file.samples, ..manifest }),
+                (None, _) | (_, "java") => Ok(Self { class: file.class, samples, ..manifest }),
                 _ => Err(Error::Invalid("only a Java project has the key `class`".to_owned())),
             })
             .map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))

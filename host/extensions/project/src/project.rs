@@ -28,6 +28,8 @@ pub struct BuildOptions {
     pub tools_dir: Option<PathBuf>,
     /// The `weir` binary that runs the project's sample messages. Without it, they are not run.
     pub sample_runner: Option<PathBuf>,
+    /// The arguments of `weir try` that [`Manifest::samples`] stands for.
+    pub sample_arguments: Vec<String>,
     /// Whether a warning fails the build.
     pub strict: bool,
 }
@@ -136,7 +138,7 @@ pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Res
     refresh_sdk(&absolute, &manifest, progress)?;
 
     let check = |artifact: &Path| match &options.sample_runner {
-        Some(weir) => samples::check(&build, weir, artifact),
+        Some(weir) => samples::check(&build, weir, &options.sample_arguments, artifact),
         None => Ok(Vec::new()),
     };
     let native = language.native.filter(|_| options.native);

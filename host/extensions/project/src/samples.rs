@@ -13,24 +13,15 @@ const FILE_NAME: &str = "messages.jsonl";
 /// Number of samples that get a warning of their own.
 const MAX_REPORTED: usize = 10;
 
-/// The manifest's table `[samples]`: the options of `weir try`, named as in a class's settings on the server.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct SampleOptions {
-    config: Option<serde_json::Map<String, Value>>,
-    pub(crate) grants: Vec<String>,
-    deadline: Option<String>,
-    memory: Option<String>,
-}
-
-impl SampleOptions {
-    fn arguments(&self) -> Vec<String> {
-        let config = self.config.clone().map(|config| Value::Object(config).to_string());
-        let options = [("config", &config), ("deadline", &self.deadline), ("memory", &self.memory)];
-        let options = options.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        let grants = self.grants.iter().map(|grant| ("grant", grant));
-        options.chain(grants).map(|(name, value)| format!("--{name}={value}")).collect()
-    }
+/// A key of the manifest's table `[samples]`, which is an option of `weir try`. Only the command line knows those.
+#[derive(Debug)]
+pub struct SampleOption {
+    /// The key.
+    pub key: String,
+    /// Its value.
+    pub value: Value,
+    /// Its file and line.
+    pub place: String,
 }
 
 /// A line that `weir try -o json` prints.
@@ -93,7 +84,12 @@ impl SampleResult {
 
 /// Describes each sample that fails or misses its expectation, or why the samples cannot be run. Mere advice is only
 /// printed, so that it cannot fail a strict build.
-pub(crate) fn check(build: &Build<'_>, weir: &Path, artifact: &Path) -> Result<Vec<String>, Error> {
+pub(crate) fn check(
+    build: &Build<'_>,
+    weir: &Path,
+    options: &[String],
+    artifact: &Path,
+) -> Result<Vec<String>, Error> {
     if !build.dir.join(FILE_NAME).metadata().is_ok_and(|file| file.len() > 0) {
         build.step(&format!("Running no samples, because {FILE_NAME} is missing or empty"));
         return Ok(Vec::new());
@@ -101,7 +97,7 @@ pub(crate) fn check(build: &Build<'_>, weir: &Path, artifact: &Path) -> Result<V
     build.step(&format!("Running {FILE_NAME}"));
     let mut command = build.command(weir);
     command.arg("try").arg(artifact.strip_prefix(build.dir).unwrap_or(artifact));
-    command.args(["--input", FILE_NAME, "--output", "json"]).args(build.manifest.samples.arguments());
+    command.args(["--input", FILE_NAME, "--output", "json"]).args(options);
     let output = command.output().map_err(Error::io("run", weir))?;
 
     // Such as the SDK's warning that top-level code has read the time of the build.
@@ -114,10 +110,7 @@ pub(crate) fn check(build: &Build<'_>, weir: &Path, artifact: &Path) -> Result<V
     if problems.is_empty() && !output.status.success() {
         let cause = error_in(&stderr);
         let cause = cause.unwrap_or_else(|| format!("weir try failed ({})", output.status));
-        problems.push(format!(
-            "cannot run {FILE_NAME}: {cause} (the build takes config, grants, deadline and memory from [samples] \
-             in the project's weir.toml)"
-        ));
+        problems.push(format!("cannot run {FILE_NAME}: {cause}"));
     }
     Ok(problems)
 }

@@ -34,12 +34,16 @@ pub struct Options {
     /// Directory for registrations, artifacts, compiled code and copies of native libraries. Created if
     /// missing.
     pub directory: PathBuf,
+    /// Directory for compiled code that the commands of this user share, instead of that in `directory`.
+    pub shared_cache: Option<PathBuf>,
     /// Command for the child processes that compile components and probe libraries. It is always the current
     /// executable with the argument `child`.
     pub child: ChildCommand,
     /// Whether large components are compiled with Winch first, and with Cranelift in the background. It has
     /// an effect on x86-64 only. Default: true.
     pub tiered_compilation: bool,
+    /// Whether that background compilation takes place. Default: true.
+    pub tier_up: bool,
     /// Maximum number of loaded native libraries. They are never unloaded. Default: 256.
     pub max_native_libraries: usize,
     /// Maximum artifact size in bytes. Default: 64 MiB.
@@ -100,6 +104,8 @@ impl Default for Options {
         Self {
             child: defaults.child,
             tiered_compilation: defaults.tiered_compilation,
+            tier_up: defaults.tier_up,
+            shared_cache: defaults.shared_cache,
             max_native_libraries: defaults.max_libraries,
             directory: defaults.directory,
             max_artifact_size: 64 << 20,
@@ -127,6 +133,8 @@ impl Options {
         LoaderOptions {
             child: self.child.clone(),
             tiered_compilation: self.tiered_compilation,
+            tier_up: self.tier_up,
+            shared_cache: self.shared_cache.clone(),
             max_libraries: self.max_native_libraries,
             shared_limits: self.shared_limits,
             ..LoaderOptions::new(self.directory.clone())

@@ -133,6 +133,8 @@ pub(crate) struct Compiler {
     cache: CodeCache,
     /// Components of at least this many bytes are compiled with Winch first.
     winch_from: usize,
+    /// Whether Cranelift code replaces Winch code. Otherwise it does not even if it is cached.
+    pub(crate) tiers_up: bool,
     pub(crate) counters: CompileCounters,
 }
 
@@ -168,7 +170,7 @@ impl From<CompileError> for OpenError {
 
 impl Compiler {
     pub(crate) fn new(command: ChildCommand, cache: CodeCache, winch_from: usize) -> Self {
-        Self { command, cache, winch_from, counters: CompileCounters::default() }
+        Self { command, cache, winch_from, tiers_up: true, counters: CompileCounters::default() }
     }
 
     /// Returns the best code that is available quickly, and its tier: cached code, otherwise Winch code for a
@@ -183,11 +185,10 @@ impl Compiler {
         bytes: &[u8],
         sha256: &str,
     ) -> Result<(Component, Tier), OpenError> {
-        for tier in [Tier::Cranelift, Tier::Winch] {
-            if let Some(component) = runtime.engine(tier).and_then(|engine| self.load_cached(engine, sha256))
-            {
-                return Ok((component, tier));
-            }
+        let cached = |tier| Some((self.load_cached(runtime.engine(tier)?, sha256)?, tier));
+        let optimized = if self.tiers_up { cached(Tier::Cranelift) } else { None };
+        if let Some(code) = optimized.or_else(|| cached(Tier::Winch)) {
+            return Ok(code);
         }
         let compile =
             |engine, task| self.compile_in_child(engine, task, bytes, sha256, &ChildCanceller::default());
@@ -201,6 +202,11 @@ impl Compiler {
                     debug!(sha256, %error, "compilation with Winch failed; falling back to Cranelift");
                 }
             }
+        }
+        if !self.tiers_up
+            && let Some(code) = cached(Tier::Cranelift)
+        {
+            return Ok(code);
         }
         Ok((compile(&runtime.cranelift, ChildTask::Cranelift)?, Tier::Cranelift))
     }

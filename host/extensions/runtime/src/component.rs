@@ -13,7 +13,7 @@ use std::time::Duration;
 use wasmtime::component::{
     Component, ComponentExportIndex, ComponentNamedList, Instance, Lift, Lower, TypedFunc,
 };
-use wasmtime::{Config, Engine, Store, Strategy};
+use wasmtime::{Config, Engine, OptLevel, Store, Strategy};
 use weir_text::{Reason, reason};
 use weir_types::{CallFailure, Field, Kind, MessageFilter, MessageTransform, TopicLister};
 
@@ -117,6 +117,10 @@ impl Runtime {
             .wasm_backtrace_max_frames(Some(backtrace::CAPTURED_FRAMES))
             // Only the offsets in backtraces need the address map, and they are not shown.
             .generate_address_map(false);
+        if tier == Tier::Winch {
+            // Cranelift still compiles a trampoline for each exported function, and an interpreter has thousands.
+            config.cranelift_opt_level(OptLevel::None);
+        }
         Engine::new(&config)
     }
 
@@ -133,7 +137,7 @@ impl Runtime {
 pub(crate) struct LoadedComponent {
     description: Description,
     /// Names the imports that trap.
-    note: Option<String>,
+    pub(crate) note: Option<String>,
     pub(crate) code: Arc<ComponentCode>,
 }
 

@@ -69,8 +69,7 @@ impl LogSource {
 
     /// Returns the source for the class's candidate, which has a separate rate limit.
     fn for_candidate(&self) -> Self {
-        let class = format!("{}$candidate", self.declared_class()).into();
-        Self { class, ..self.clone() }.owned_by(tenant_of(&self.class))
+        Self { class: candidate_log(&self.class).into(), ..self.clone() }
     }
 
     /// Returns the source for an extension that has not described itself yet.
@@ -83,8 +82,13 @@ fn tenant_of(class: &str) -> Option<&str> {
     Some(class.split_once('@')?.1)
 }
 
-/// Runs `work` in shadow mode: messages that extensions log on this thread are attributed to the separate
-/// class `CLASS$candidate`, or `CLASS$candidate@TENANT`.
+/// Returns the name of the log that a class has in shadow mode: `CLASS$candidate`, or `CLASS$candidate@TENANT`.
+pub fn candidate_log(class: &str) -> String {
+    let (declared, tenant) = class.split_at(class.find('@').unwrap_or(class.len()));
+    format!("{declared}$candidate{tenant}")
+}
+
+/// Runs `work` in shadow mode: messages that extensions log on this thread go to the [candidate's log](candidate_log).
 pub fn in_shadow_mode<T>(work: impl FnOnce() -> T) -> T {
     with_flag(&IN_SHADOW_MODE, work)
 }
@@ -207,13 +211,12 @@ mod tests {
     #[test]
     fn lines_carry_the_context_of_their_thread() {
         let source = LogSource::new("test.About", "1");
-        let class = weir_types::ClassName::new("test.About").unwrap();
         log(&source, 2, "of nothing in particular");
         LogContext::new("demo\n, subscription s").enter();
         log(&source, 2, "of a batch");
         let elsewhere = source.clone();
         std::thread::spawn(move || log(&elsewhere, 2, "of a thread of its own")).join().unwrap();
-        let about: Vec<_> = last_lines(&class, 3).into_iter().map(|entry| entry.about).collect();
+        let about: Vec<_> = last_lines("test.About", 3).into_iter().map(|entry| entry.about).collect();
         assert_eq!(about, [None, Some("demo\\n, subscription s".into()), None]);
     }
 
@@ -221,7 +224,7 @@ mod tests {
     fn shadow_mode_does_not_use_the_rate_limit_of_the_class() {
         let source = LogSource::new("test.Aside", "1");
         let logged = |class: &str| {
-            let lines = last_lines(&weir_types::ClassName::new(class).unwrap(), 1000);
+            let lines = last_lines(class, 1000);
             lines.into_iter().map(|entry| entry.text).collect::<Vec<_>>()
         };
         in_shadow_mode(|| (0..1000).for_each(|n| log(&source, 2, &n.to_string())));

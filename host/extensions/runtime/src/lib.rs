@@ -5,7 +5,7 @@
 //!
 //! Reading order, bottom-up:
 //!
-//! 1. `limits`, `name_locks`, `artifact` and `guest_log`: what all forms of extension have in common.
+//! 1. `limits`, `name_locks`, `artifact`, `source_digest` and `guest_log`: what all forms of extension have in common.
 //! 2. `checksummed_frame` and `subprocess`: child processes for risky work.
 //! 3. `component` runs components, and `compiled` compiles and caches them.
 //! 4. `native` loads and calls libraries.
@@ -21,6 +21,7 @@ mod limits;
 mod loader;
 mod name_locks;
 mod native;
+mod source_digest;
 mod subprocess;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -33,12 +34,13 @@ pub use artifact::{
 };
 pub use child::run_child_task;
 pub use guest_log::{
-    CapturedLine, LogCapture, LogContext, LogLagged, LogMetrics, in_shadow_mode, last_lines, lines_after,
-    log_about_version, log_failure, log_metrics, take_failure_reasons, take_last_warning,
+    CapturedLine, LogCapture, LogContext, LogLagged, LogMetrics, candidate_log, in_shadow_mode, last_lines,
+    lines_after, log_about_version, log_failure, log_metrics, take_failure_reasons, take_last_warning,
     with_confidential_log,
 };
 pub use limits::{Grant, Grants, Limits, SharedLimits};
 pub use loader::{Loader, LoaderMetrics, LoaderOptions};
 pub use name_locks::{NameGuard, NameLocks};
 pub use native::{Sibling, is_open_for_writing, record_native_crashes, siblings};
+pub use source_digest::{source_digest, with_source_digest};
 pub use subprocess::{CHILD_TASK_ENV, ChildCommand};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
+use tracing::debug;
 use weir_types::Form;
 
 use crate::artifact::{Description, LoadedArtifact, OpenError, sniff};
@@ -12,6 +13,7 @@ use crate::compiled::{CodeCache, Compiler, TierUpWorker};
 use crate::component::{LoadedComponent, Runtime, Tier};
 use crate::limits::{Limits, SharedLimits};
 use crate::native::{LibraryLoader, Sibling};
+use crate::source_digest::source_digest;
 use crate::subprocess::ChildCommand;
 
 /// Options for compiling and loading artifacts.
@@ -20,10 +22,15 @@ pub struct LoaderOptions {
     /// Directory for compiled code and copies of native libraries. Created if missing, with access for this
     /// user only.
     pub directory: PathBuf,
+    /// Directory for compiled code that the commands of this user share. If it is not set or cannot be used, the code is
+    /// kept in `directory`.
+    pub shared_cache: Option<PathBuf>,
     /// Command for the child processes that compile components and probe libraries.
     pub child: ChildCommand,
     /// Whether large components are compiled with Winch first. It has an effect on x86-64 only.
     pub tiered_compilation: bool,
+    /// Whether Cranelift code then replaces the Winch code. A short-lived process would not get to use it.
+    pub tier_up: bool,
     /// Components of at least this many bytes run Winch code until the Cranelift code is ready. On a busy
     /// core, a 115 KB component takes 220 ms with Cranelift and 42 ms with Winch. A 20 KB component compiles
     /// without noticeable delay in either, so by default it is compiled only once.
@@ -39,8 +46,10 @@ impl LoaderOptions {
     pub fn new(directory: PathBuf) -> Self {
         Self {
             directory,
+            shared_cache: None,
             child: ChildCommand::this_program(),
             tiered_compilation: true,
+            tier_up: true,
             winch_from: 48 << 10,
             max_libraries: 256,
             shared_limits: SharedLimits::default(),
@@ -80,11 +89,29 @@ impl Loader {
     /// # Errors
     /// Fails if a directory cannot be created or belongs to another user.
     pub fn new(options: LoaderOptions) -> std::io::Result<Self> {
-        let LoaderOptions { directory, child, tiered_compilation, winch_from, max_libraries, shared_limits } =
-            options;
+        let LoaderOptions {
+            directory,
+            shared_cache,
+            child,
+            tiered_compilation,
+            tier_up,
+            winch_from,
+            max_libraries,
+            shared_limits,
+        } = options;
         let runtime = Arc::new(Runtime::with_limits(tiered_compilation, shared_limits));
-        let cache = CodeCache::open(&directory.join("compiled"))?;
-        let compiler = Arc::new(Compiler::new(child.clone(), cache, winch_from));
+        let cache = match shared_cache.as_deref().map(CodeCache::open_shared) {
+            Some(Ok(cache)) => cache,
+            other => {
+                if let Some(Err(error)) = other {
+                    debug!(%error, "cannot use the shared cache of compiled code");
+                }
+                CodeCache::open(&directory.join("compiled"))?
+            }
+        };
+        let mut compiler = Compiler::new(child.clone(), cache, winch_from);
+        compiler.tiers_up = tier_up;
+        let compiler = Arc::new(compiler);
         let tier_up = TierUpWorker::start(runtime.clone(), compiler.clone())?;
         let libraries = LibraryLoader::open(&directory.join("native"), child, max_libraries)?;
         Ok(Self { runtime, compiler, tier_up, libraries })
@@ -118,7 +145,7 @@ impl Loader {
         limits: Limits,
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
         let (extension, tier) = self.open_component(tenant, bytes, sha256, limits)?;
-        if tier == Tier::Winch {
+        if tier == Tier::Winch && self.compiler.tiers_up {
             self.tier_up.enqueue(bytes, sha256, &extension.code);
         }
         Ok(Arc::new(extension))
@@ -152,8 +179,12 @@ impl Loader {
         }
         let start = Instant::now();
         let (component, tier) = self.compiler.initial_code(&self.runtime, bytes, sha256)?;
-        let extension = LoadedComponent::open(&self.runtime, &component, tier, limits, tenant, sha256)
+        let mut extension = LoadedComponent::open(&self.runtime, &component, tier, limits, tenant, sha256)
             .map_err(OpenError::Rejected)?;
+        // weir has built it around an interpreter, which has these imports whatever the author's code does.
+        if source_digest(bytes).is_some() {
+            extension.note = None;
+        }
         extension.code.settings.cost.add_compile_time_since(start);
         Ok((extension, tier))
     }

@@ -85,7 +85,7 @@ fn promoting_a_stopped_candidate_warns() {
         if state.contains("stopped") { Ok(()) } else { Err(state) }
     });
     let printed = run(&weir, "extension promote demo.A").unwrap();
-    assert!(printed.contains("warning: shadow mode had stopped it"), "{printed}");
+    assert!(printed.contains("warning: weir had stopped the candidate"), "{printed}");
 }
 
 mod full {

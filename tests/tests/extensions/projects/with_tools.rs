@@ -240,6 +240,13 @@ fn build_runs_the_samples_with_the_options_of_the_manifest() {
     succeeded(&project.weir(&["build", "--strict", "--no-samples"]));
     configure("{ colour = 'red' }");
     assert_warns(&project, "colour");
+    fs::write(project.path("plans.csv"), "id\n").unwrap();
+    configure("{}\ntables = ['plans:id=plans.csv']");
+    assert_fails(&project.weir(&["build", "--strict"]), "plans.csv: the file has no rows");
+    configure("{}\ntable = []");
+    let line = manifest.lines().count() + 6;
+    assert_fails(&project.weir(&["build"]), &format!("weir.toml:{line}: [samples] has no key \"table\""));
+    configure("{}");
     fs::remove_file(project.path("messages.jsonl")).unwrap();
     succeeded(&project.weir(&["build", "--strict"]));
 }

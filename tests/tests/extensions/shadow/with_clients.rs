@@ -171,7 +171,7 @@ fn candidate_has_no_effect_and_differences_are_reported() {
         assert!(table.contains(expected), "{table}");
     }
     let list = command(&weir, &["extension", "list"], 0);
-    assert!(list.contains("in shadow mode, state running (weir extension diff demo.Swap)"), "{list}");
+    assert!(list.contains("(running); to compare it, run weir extension diff demo.Swap"), "{list}");
     let shown = command(&weir, &["extension", "show", SWAP], 0);
     assert!(shown.lines().any(|line| line.starts_with("candidate ") && line.ends_with("running")), "{shown}");
     let metrics = weir.call("GET", "/metrics", b"").ok().to_string();

@@ -164,7 +164,7 @@ fn readme_tutorial_works_as_written() {
         .set(&format!("gateway.pulsar-service-url=pulsar://{}", broker.pulsar))
         .set(&format!("gateway.pulsar-admin-url=http://{}", broker.admin))
         .start();
-    save(&first, &gateway, directory);
+    save(&last, &gateway, directory);
     let remarks = run(&last, &gateway, directory, checkout.path());
     assert!(remarks.iter().all(|remark| remark.contains("advice")), "{remarks:?}");
 }

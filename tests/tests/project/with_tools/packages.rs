@@ -101,9 +101,9 @@ fn archive_and_debian_package_run_the_main_job() {
     for (file, text) in [
         ("man/man1/weir.1.gz", r"weir\-serve"),
         ("man/man1/weir-filter-bind.1.gz", r"\-\-subscription"),
-        ("bash-completion/completions/weir", "--subscription"),
-        ("zsh/site-functions/_weir", "--subscription"),
-        ("fish/vendor_completions.d/weir.fish", "-l subscription"),
+        ("bash-completion/completions/weir", "_WEIR_COMPLETE=\"bash\""),
+        ("zsh/site-functions/_weir", "#compdef weir"),
+        ("fish/vendor_completions.d/weir.fish", "_WEIR_COMPLETE=fish"),
         ("doc/weir/THIRD-PARTY-LICENSES.gz", "Tokio Contributors"),
         ("doc/weir/THIRD-PARTY-LICENSES.gz", "======== jsonschema "),
     ] {

@@ -52,7 +52,8 @@ async fn promote(
     _: NoBody,
 ) -> ApiResult<Changed<Json<Registered>>> {
     let requester = format!("a request from {}", access.peer);
-    let request = ClassRequest::new("candidate.promote", &class, expect);
+    let request =
+        ClassRequest { tries_lister: !force, ..ClassRequest::new("candidate.promote", &class, expect) };
     let describe =
         |it: &ClassChange| (it.after.clone(), it.changes_config.then(|| "with a configuration".to_owned()));
     let promote = move |extensions: &Edits<'_>| extensions.promote(&class, &requester, force).map(Json);

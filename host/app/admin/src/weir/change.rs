@@ -150,7 +150,13 @@ impl<T> Changed<T> {
 
     /// Adds any effect as a warning, for a report that has no place for it.
     pub(crate) async fn warn_of_listings(mut self, access: &Access) -> Self {
-        if let Some(Compared { change, .. }) = self.compare_listings(access).await
+        let compared = self.compare_listings(access).await;
+        self.warn_of(compared)
+    }
+
+    /// The same for an effect that is known already.
+    pub(crate) fn warn_of(mut self, compared: Option<Compared>) -> Self {
+        if let Some(Compared { change, .. }) = compared
             && (change.lost > 0 || change.gained > 0 || !change.warnings.is_empty())
         {
             self.warnings.push(change.summary);

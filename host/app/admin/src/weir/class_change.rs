@@ -1,5 +1,7 @@
 //! The change of one class for a request: its condition, its audit record and its warnings.
 
+use std::sync::Arc;
+
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -8,6 +10,7 @@ use weir_model::AuditRecord;
 use weir_plan::Instance;
 use weir_plan::audit::of_class;
 use weir_plan::class_uses::ClassUses;
+use weir_plan::listings::Compared;
 use weir_registry::{ClassChange, Draft, Edits};
 use weir_state::Needed;
 use weir_types::{ClassName, Key};
@@ -25,13 +28,22 @@ pub(crate) struct ClassRequest {
     pub(crate) expect: Option<String>,
     pub(crate) intent: Intent,
     pub(crate) needed: Needed,
+    /// Whether to refuse a version of the lister in use that fails on a sample of listings.
+    pub(crate) tries_lister: bool,
 }
 
 impl ClassRequest {
     /// Returns the request for a change after which every instance must have loaded this installed class.
     pub(crate) fn new(action: &'static str, class: &ClassName, expect: Option<String>) -> Self {
         let needed = Needed { classes: vec![class.clone()], ..Needed::default() };
-        Self { action, key: Key::installed(class.clone()), expect, intent: Intent::Commit, needed }
+        Self {
+            action,
+            key: Key::installed(class.clone()),
+            expect,
+            intent: Intent::Commit,
+            needed,
+            tries_lister: false,
+        }
     }
 }
 
@@ -78,10 +90,21 @@ fn side_effect(instance: &Instance, draft: &Draft, change: &ClassChange) -> Opti
 /// Commits the change of one class. `describe` returns the digest and the detail of its audit record.
 pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
     access: &Access,
-    ClassRequest { action, key, expect, intent, needed }: ClassRequest,
+    ClassRequest { action, key, expect, intent, needed, tries_lister }: ClassRequest,
     describe: impl Fn(&ClassChange) -> (Option<String>, Option<String>) + Send + 'static,
-    operation: impl Fn(&Edits<'_>) -> Result<T, E> + Send + 'static,
+    operation: impl Fn(&Edits<'_>) -> Result<T, E> + Send + Sync + 'static,
 ) -> ApiResult<Changed<T>> {
+    let operation = Arc::new(operation);
+    let mut compared = None;
+    if tries_lister && access.admin.listing.choice().class == key.class {
+        let operation = Arc::clone(&operation);
+        let edit = move |proposal: &mut Proposal| {
+            Ok((operation(&proposal.classes.edits()).map_err(Into::into)?, ()))
+        };
+        let mut previewed = change(access, Intent::Preview, Subject::Class(Needed::default()), edit).await?;
+        compared = previewed.compare_listings(access).await;
+        compared.as_ref().map_or(Ok(()), Compared::check)?;
+    }
     let (caller, instance) = (access.clone(), access.admin.instance());
     let edit = move |proposal: &mut Proposal| {
         // A change after this check makes the commit start again.
@@ -97,7 +120,8 @@ pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
     };
     let mut changed = change(access, intent, Subject::Class(needed), edit).await?;
     changed.warnings.splice(..0, std::mem::take(&mut changed.value.1));
-    Ok(changed.map(|(value, _)| value).warn_of_listings(access).await)
+    let changed = changed.map(|(value, _)| value);
+    Ok(if compared.is_some() { changed.warn_of(compared) } else { changed.warn_of_listings(access).await })
 }
 
 /// Returns the error for a class that no longer has the expected revision.

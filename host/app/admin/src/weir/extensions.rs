@@ -324,6 +324,7 @@ async fn read_config_history(
 ///   configuration too long for a header precedes the component in the body, and `X-Weir-Config-Bytes` gives
 ///   its length.
 /// - `?force=true` also accepts an artifact that was rolled back earlier. Other settings do too, but with a warning.
+///   It is also needed for a version of the lister in use that fails on a sample of listings.
 /// - `?shadow=true` registers the component as the candidate of its class, which runs in shadow mode. Returns
 ///   201 for the first candidate and 200 for a replacement.
 async fn register(
@@ -411,7 +412,8 @@ async fn activate(
     let detail = upload.config.is_some().then(|| "with a configuration".to_owned());
     let describe =
         move |it: &ClassChange| (if shadow { &it.candidate } else { &it.after }.clone(), detail.clone());
-    let request = ClassRequest::new(action, &class, None);
+    let request =
+        ClassRequest { tries_lister: !shadow && !upload.force, ..ClassRequest::new(action, &class, None) };
     let received =
         blocking(&access.admin, move |extensions| extensions.receive(upload.into_source(class), shadow))
             .await??;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_model::LogLine;
-use weir_runtime::{LogLagged, last_lines, lines_after};
+use weir_runtime::{LogLagged, candidate_log, last_lines, lines_after};
 use weir_state::SharedState;
 use weir_types::ClassName;
 
@@ -46,6 +46,9 @@ struct LogParams {
     /// Whether to keep streaming new lines.
     #[serde(default)]
     follow: bool,
+    /// Selects the log of the class's candidates, replays and dry runs.
+    #[serde(default)]
+    shadow: bool,
 }
 
 /// Returns log lines as newline-delimited JSON, oldest first.
@@ -58,8 +61,9 @@ async fn logs(
     QueryParams(params): QueryParams<LogParams>,
 ) -> ApiResult<Warned<Response>> {
     let lines = params.lines.unwrap_or(DEFAULT_LINES);
+    let log = if params.shadow { candidate_log(class.as_str()) } else { class.to_string() };
     // Lines remain available after a class is removed or its file is rejected.
-    let mut recent = last_lines(&class, lines.max(1));
+    let mut recent = last_lines(&log, lines.max(1));
     if recent.is_empty() && admin.extensions.info(&class).is_none() {
         return Err(ApiError::missing_class(format!("{class} is not registered and has no log lines")));
     }
@@ -73,7 +77,7 @@ async fn logs(
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
         })?;
         Body::from_stream(follow(Follower {
-            class,
+            log,
             recent,
             last_line_number,
             keep_alive_interval: ndjson::keep_alive_interval(&admin),
@@ -93,7 +97,8 @@ async fn logs(
 
 /// A client that follows the log of a class. Its connection polls it when it can write, so nothing is queued.
 struct Follower {
-    class: ClassName,
+    /// The name of the log.
+    log: String,
     /// Recent lines to send first.
     recent: Vec<LogLine>,
     /// Number of the last line sent or held in `recent`.
@@ -110,7 +115,7 @@ impl Follower {
         loop {
             let stopping = self.stop.is_cancelled();
             let lines = match std::mem::take(&mut self.recent) {
-                none if none.is_empty() => lines_after(&self.class, self.last_line_number)?,
+                none if none.is_empty() => lines_after(&self.log, self.last_line_number)?,
                 recent => recent,
             };
             if let Some(recent) = lines.last() {
@@ -138,7 +143,7 @@ fn follow(follower: Follower) -> impl stream::Stream<Item = Result<String, LogLa
         match follower.next().await {
             Ok(text) => text.map(|text| (Ok(text), Some(follower))),
             Err(lagged) => {
-                info!(class = %follower.class, error = %lagged, "disconnected a log follower that fell behind");
+                info!(class = %follower.log, error = %lagged, "disconnected a log follower that fell behind");
                 Some((Err(lagged), None))
             }
         }

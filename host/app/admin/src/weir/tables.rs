@@ -135,7 +135,7 @@ async fn put(
     let new = Arc::new(new);
     let compared = compare_listings(&access, &name, Arc::clone(&new)).await.map_err(explain)?;
     if let Some(compared) = compared.as_ref().filter(|_| !options.force) {
-        compared.check_tables().map_err(|error| explain(error.into()))?;
+        compared.check().map_err(|error| explain(error.into()))?;
     }
     let changed =
         edit_table(&access, Intent::Commit, rows_of(&name), &name, "table.put", move |proposal, name| {

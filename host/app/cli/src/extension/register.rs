@@ -8,7 +8,7 @@ use clap::Args;
 use serde_json::Value;
 use weir_client::Admin;
 use weir_client::admin::UploadOptions;
-use weir_client::admin::model::Registered;
+use weir_client::admin::model::{ManifestExtension, Registered};
 use weir_registry::RegisterError;
 use weir_text::ShellCommand;
 
@@ -32,17 +32,19 @@ pub(crate) struct Register {
     /// Register it for this tenant only, as the class CLASS@TENANT.
     #[arg(long)]
     tenant: Option<String>,
-    /// Configuration: inline JSON or the path of a JSON file. It is activated atomically with the
-    /// component.
+    /// Configuration: inline JSON or the path of a JSON file. It takes effect together with the component.
     #[arg(long, value_name = "FILE|JSON")]
     config: Option<String>,
-    /// Activate without a trial, even if this artifact was rolled back or rejects a binding's
-    /// configuration. Delivery pauses for such a binding unless its failure policy is `deliver`.
+    /// Activate it without a trial, even if it was rolled back, fails on recent listings, or rejects a binding's
+    /// configuration. Such a binding pauses, unless its failure policy is `deliver`.
     #[arg(long)]
     force: bool,
-    /// Register as a candidate, which runs in shadow mode and does not affect delivery.
+    /// Register it as a candidate, which runs beside the active version and does not affect delivery.
     #[arg(long, conflicts_with = "force")]
     shadow: bool,
+    /// Show how the verdicts on recent messages and topic listings would change, and change nothing.
+    #[arg(long, conflicts_with = "shadow")]
+    dry_run: bool,
     /// Exists to explain that only `weir try` has this option.
     #[arg(long, hide = true)]
     grant: Vec<String>,
@@ -52,14 +54,17 @@ impl Register {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         if !self.grant.is_empty() {
             bail!(
-                "only weir try takes --grant, because an upload cannot widen its own sandbox: add `grants = {:?}` \
-                 under [extensions.\"CLASS\"] in the server's configuration file, and send the server SIGHUP",
+                "only weir try takes --grant. For a server, add `grants = {:?}` \
+                 under [extensions.\"CLASS\"] in its configuration file, and send it SIGHUP",
                 self.grant
             );
         }
         let component = artifact::fetch(&self.file, self.signature.as_deref(), global.output).await?;
-        let admin = global.admin()?;
         let config = self.config.as_deref().map(read_config).transpose()?;
+        if self.dry_run {
+            return self.preview(global, component, config).await;
+        }
+        let admin = global.admin()?;
         // The response lacks the old checksum. If this fails, the upload reports why.
         let before = match global.output {
             Format::Table => admin.extensions().await.unwrap_or_default(),
@@ -105,6 +110,28 @@ impl Register {
         };
         output::line(&format!("{class} {status} ({build})"));
         Ok(())
+    }
+
+    async fn preview(
+        self,
+        global: &GlobalOptions,
+        Component { bytes, signature }: Component,
+        config: Option<Value>,
+    ) -> anyhow::Result<()> {
+        let class = match self.class {
+            Some(class) => class,
+            None => {
+                let inspection = artifact::inspect_bytes(&bytes, &self.file);
+                inspection.context("cannot read the class, so name it with --class")?.class.to_string()
+            }
+        };
+        let mut extension = ManifestExtension::default();
+        extension.class = artifact::full_name(class, self.tenant.as_deref())?;
+        extension.sha256 = Some(weir_registry::digest_of(&bytes));
+        extension.size = Some(bytes.len() as u64);
+        extension.signature = signature;
+        extension.config = config;
+        super::preview(global, extension, &[bytes.into()], self.force).await
     }
 
     async fn upload(

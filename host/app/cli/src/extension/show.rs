@@ -44,7 +44,11 @@ fn identity(extension: &Extension, details: &Value) -> Vec<Row> {
         (!crc32.is_empty()).then(|| format!("crc32 {crc32}")),
     ]);
     let code = join([
-        details["code"].as_str().filter(|code| code != form).map(str::to_owned),
+        match text(&details["code"]) {
+            "winch" => Some("not optimized yet".to_owned()),
+            "cranelift" => Some("optimized".to_owned()),
+            _ => None,
+        },
         micros(&details["counts"]["compile-micros"]).map(|time| format!("loaded in {time}")),
         details["code-note"].as_str().map(str::to_owned),
     ]);
@@ -78,11 +82,15 @@ fn replaced_config(replaced: &Value) -> Row {
 }
 
 fn settings(details: &Value) -> Vec<Row> {
-    let config = match (details.get("config"), details["config-set-by"].as_str()) {
+    let origin = details["config-set-by"].as_str().map(|by| match by {
+        "file" => "in the configuration file",
+        _ => "through the API",
+    });
+    let config = match (details.get("config"), origin) {
         (None, _) => String::new(),
         (Some(Value::Null), None) => "none (defaults to {})".to_owned(),
-        (Some(Value::Null), Some(by)) => format!("hidden (set by {by})"),
-        (Some(config), Some(by)) => format!("{} (set by {by})", config_text(config)),
+        (Some(Value::Null), Some(by)) => format!("hidden (set {by})"),
+        (Some(config), Some(by)) => format!("{} (set {by})", config_text(config)),
         (Some(config), None) => config_text(config),
     };
     let names = |key: &str| items(&details[key]).iter().map(text).collect::<Vec<_>>().join(", ");

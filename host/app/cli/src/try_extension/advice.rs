@@ -35,14 +35,14 @@ impl Excess {
         let mut advice = Vec::new();
         if self.is_late_again {
             let code = match extension.info().code == "winch" {
-                true => {
-                    " (this was unoptimized code; weir try --optimize runs the code that a server switches to)"
-                }
-                false => "",
+                true => format!(
+                    ". A server optimizes the code, so first try again {}",
+                    extension.source.phrase("--optimize", "optimize = true")
+                ),
+                false => String::new(),
             };
             advice.push(format!(
-                "the {kind} keeps overrunning its deadline of {}, which only an initialization may do; make it \
-                 faster or raise its deadline{code}",
+                "the {kind} keeps overrunning its deadline of {}. Make it faster, or raise the deadline{code}",
                 output::format_duration(extension.limits.deadline)
             ));
         }

@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail};
 use weir_client::Admin;
 use weir_host::unstable::Parts;
 use weir_model::ErrorCode;
-use weir_registry::{ConfiguredExtension, NewTable, Reader};
+use weir_registry::{ConfiguredExtension, NewTable, Reader, TableError};
 use weir_server::config::MAX_ARTIFACT_SIZE;
 use weir_table::{FileOptions, Table, TableName};
 use weir_text::{Reason, Remedy};
@@ -41,18 +41,27 @@ impl TableFile {
         let file = crate::table_file::read(&self.file, MAX_ARTIFACT_SIZE.0)?;
         let options = FileOptions::new(&self.key, MAX_ARTIFACT_SIZE.0);
         let options = FileOptions { format: options.format_of(&self.file, &file), ..options };
-        put(host, &self.name, &file, options).with_context(|| self.file.display().to_string())
+        put(host, &self.name, &file, options, false).with_context(|| self.file.display().to_string())
     }
 }
 
-fn put(host: &Parts, name: &TableName, file: &[u8], options: FileOptions<'_>) -> anyhow::Result<()> {
+/// Without `force`, it refuses a file that `weir table put` would take for a failed export.
+fn put(
+    host: &Parts,
+    name: &TableName,
+    file: &[u8],
+    options: FileOptions<'_>,
+    force: bool,
+) -> anyhow::Result<()> {
     if host.registry.table(name.as_str()).is_some() {
         bail!("the table {name} is given twice");
     }
     let is_option = |remedy: &Remedy| matches!(remedy, Remedy::TableOption(_) | Remedy::PassTableOption(_));
     let explain = |text: Reason| match text.remedies().any(is_option) {
         true => {
-            format!("{text}. Only `weir table put` has these options: put the table, and try with --topic")
+            format!(
+                "{text}. Only `weir table put` has that option, so convert the file, or put it and use `weir try --topic`"
+            )
         }
         false => text.to_string(),
     };
@@ -62,9 +71,12 @@ fn put(host: &Parts, name: &TableName, file: &[u8], options: FileOptions<'_>) ->
         crate::output::note(&format!("warning: the table {name}, {warning}"));
     }
     let mut new = NewTable::new(parsed.table, String::new());
-    new.force = true;
-    host.committer.commit(|proposal| proposal.classes.put_table(name, &new).map(|_| ((), ())))??;
-    Ok(())
+    new.force = force;
+    match host.committer.commit(|proposal| proposal.classes.put_table(name, &new).map(|_| ((), ())))? {
+        Ok(_) => Ok(()),
+        Err(TableError::NeedsForce(reason)) => bail!("{reason}; check the export"),
+        Err(error) => Err(error.into()),
+    }
 }
 
 impl LocalExtension {
@@ -83,7 +95,7 @@ impl LocalExtension {
         for name in self.missing_tables(&configured) {
             let (table, rows) = (admin.table(name.as_str()).await?, admin.table_rows(name.as_str()).await?);
             let key = table.active.columns.first().map_or("", String::as_str);
-            put(self.parts(), &name, &rows, FileOptions::new(key, MAX_ARTIFACT_SIZE.0))?;
+            put(self.parts(), &name, &rows, FileOptions::new(key, MAX_ARTIFACT_SIZE.0), true)?;
         }
         Ok(())
     }
@@ -93,9 +105,11 @@ impl LocalExtension {
         let configured = self.without_tables(kind)?;
         if let Some(name) = self.missing_tables(&configured).first() {
             // A shell changes no character that a table name may have.
+            let value = format!("{name}:KEY=FILE");
+            let option = self.source.phrase(&format!("--table {value}"), &format!("tables = [\"{value}\"]"));
             bail!(Coded(
                 ErrorCode::MissingTable,
-                format!("{} reads the table {name}; pass it with --table {name}:KEY=FILE", self.class)
+                format!("{} reads the table {name}; pass it {option}", self.class)
             ));
         }
         let tenant = configured.tables().keys().find_map(TableName::tenant).filter(|_| kind != Kind::Lister);

@@ -60,7 +60,7 @@ impl Drafted {
                 .await
             }
         };
-        if let Some(Err(error)) = listings.as_ref().filter(|_| !options.force).map(Compared::check_tables) {
+        if let Some(Err(error)) = listings.as_ref().filter(|_| !options.force).map(Compared::check) {
             self.refusal = Some(error.reason);
         }
         if !is_asked && required(&requester.instance.bindings) == required(&planned) {

@@ -18,9 +18,13 @@ use crate::subprocess::memory_file;
 /// recompiles some of it at each startup.
 const MAX_CACHED_BYTES: u64 = 2 << 30;
 
-/// The cache directory. It holds one file per artifact and engine, up to [`MAX_CACHED_BYTES`].
+/// The same for the cache that a user's commands share. It holds about ten builds of a Python project.
+const MAX_USER_CACHED_BYTES: u64 = 512 << 20;
+
+/// The cache directory. It holds one file per artifact and engine.
 pub(crate) struct CodeCache {
     directory: PathBuf,
+    max_bytes: u64,
 }
 
 /// Identifies compiled code by artifact and engine, including the engine's version, settings and CPU
@@ -55,11 +59,9 @@ impl CodeCache {
     /// Opens the cache directory, creating it if necessary.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         ensure_private_directory(directory)?;
-        // The servers of the integration tests share a cache. A partial file there may be another server's.
         #[cfg(feature = "testing")]
-        if let Some(shared) = std::env::var_os("SHARED_CODE_CACHE") {
-            ensure_private_directory(shared.as_ref())?;
-            return Ok(Self { directory: shared.into() });
+        if let Some(shared) = Self::of_tests() {
+            return shared;
         }
         // A child can be killed at any time and leave a partial file.
         for entry in fs::read_dir(directory)?.flatten() {
@@ -69,7 +71,25 @@ impl CodeCache {
                 debug!(%error, "failed to remove a partial cache file");
             }
         }
-        Ok(Self { directory: directory.to_owned() })
+        Ok(Self { directory: directory.to_owned(), max_bytes: MAX_CACHED_BYTES })
+    }
+
+    /// Like [`open`](Self::open), for a directory that other processes of this user may be writing to. A partial file
+    /// may be theirs, so it stays until it is evicted.
+    pub(crate) fn open_shared(directory: &Path) -> io::Result<Self> {
+        #[cfg(feature = "testing")]
+        if let Some(shared) = Self::of_tests() {
+            return shared;
+        }
+        ensure_private_directory(directory)?;
+        Ok(Self { directory: directory.to_owned(), max_bytes: MAX_USER_CACHED_BYTES })
+    }
+
+    /// Returns the cache that the processes of the integration tests share.
+    #[cfg(feature = "testing")]
+    fn of_tests() -> Option<io::Result<Self>> {
+        let directory = PathBuf::from(std::env::var_os("SHARED_CODE_CACHE")?);
+        Some(ensure_private_directory(&directory).map(|()| Self { directory, max_bytes: MAX_CACHED_BYTES }))
     }
 
     pub(super) fn path(&self, name: &CacheKey) -> PathBuf {
@@ -95,9 +115,9 @@ impl CodeCache {
         }
     }
 
-    /// Removes the oldest files in excess of [`MAX_CACHED_BYTES`].
+    /// Removes the oldest files in excess of the size limit.
     pub(super) fn prune(&self) {
-        if let Err(error) = self.prune_to(MAX_CACHED_BYTES) {
+        if let Err(error) = self.prune_to(self.max_bytes) {
             warn!(directory = %self.directory.display(), %error, "failed to evict cached code");
         }
     }
@@ -262,6 +282,8 @@ mod tests {
         let before = cache(&directory);
         put(&before.path(&name("00")), b"code").unwrap();
         fs::write(before.directory.join(format!("{TEMPORARY}x")), b"co").unwrap();
+        CodeCache::open_shared(&before.directory).unwrap();
+        assert_eq!(fs::read_dir(&before.directory).unwrap().count(), 2, "another process may be writing it");
         assert!(read_cached(&cache(&directory), "00").is_some());
         assert_eq!(fs::read_dir(&before.directory).unwrap().count(), 1);
     }

@@ -118,7 +118,7 @@ fn instance_tiers_up_between_batches() {
     let compiled_by = || loaded.compiled_by().unwrap();
     assert_eq!(
         (compiled_by().compiler, compiled_by().note.as_deref()),
-        ("winch", Some("compiling with Cranelift"))
+        ("winch", Some("faster code is being compiled"))
     );
     let (mut warm, fields) = filter(&loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
@@ -184,6 +184,29 @@ fn only_cranelift_runs_without_tiered_compilation() {
     let loaded = fixture.component(&wat_component("accepts-everything"), RELAXED_LIMITS).unwrap();
     assert_eq!(loaded.compiled_by().unwrap().compiler, "cranelift");
     assert_eq!(fixture.loader.metrics().compilations, 1);
+}
+
+#[test]
+fn commands_share_their_code_and_get_the_tier_that_they_ask_for() {
+    let cache = tempfile::tempdir().unwrap();
+    let load = |name: &str, tiered_compilation, cache: &Path| {
+        let fixture = LoaderFixture::with(|options| {
+            options.shared_cache = Some(cache.to_owned());
+            options.tiered_compilation = tiered_compilation;
+            options.tier_up = false;
+            options.winch_from = 0;
+        });
+        let loaded = fixture.component(&wat_component(name), RELAXED_LIMITS).unwrap();
+        (loaded.compiled_by().unwrap().compiler, fixture.loader.metrics().cache_hits)
+    };
+    for hits in [0, 1] {
+        assert_eq!(load("accepts-everything", false, cache.path()), ("cranelift", hits));
+        assert_eq!(load("has-tail-calls", true, cache.path()), ("cranelift", hits));
+        if cfg!(target_arch = "x86_64") {
+            assert_eq!(load("accepts-everything", true, cache.path()), ("winch", hits));
+        }
+    }
+    assert_eq!(load("accepts-everything", false, "/dev/null/unusable".as_ref()), ("cranelift", 0));
 }
 
 /// Winch supports neither tail calls nor garbage collection.

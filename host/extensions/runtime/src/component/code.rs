@@ -111,8 +111,8 @@ impl ComponentCode {
         let tier = self.linked.load_full().tier;
         let note = match (tier, &*self.tier_up_error.lock()) {
             (Tier::Cranelift, _) => None,
-            (Tier::Winch, None) => Some("compiling with Cranelift".to_owned()),
-            (Tier::Winch, Some(reason)) => Some(format!("Cranelift code is unavailable: {reason}")),
+            (Tier::Winch, None) => Some("faster code is being compiled".to_owned()),
+            (Tier::Winch, Some(reason)) => Some(format!("it cannot be optimized: {reason}")),
         };
         CompilerInfo { compiler: tier.as_str(), note }
     }

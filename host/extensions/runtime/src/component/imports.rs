@@ -277,8 +277,8 @@ pub(super) fn describe_trapping(component: &Component) -> Option<String> {
     let names = Vec::from_iter(outside).join(", ");
     (!names.is_empty()).then(|| {
         format!(
-            "a call traps if it uses one of these imports of the component: {names} (only a native library can use \
-             files and the network)"
+            "the component imports {names}, but the sandbox has no files or network. A call that uses them fails; if \
+             it must, build a native library"
         )
     })
 }

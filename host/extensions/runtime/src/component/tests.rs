@@ -155,17 +155,17 @@ fn imports_that_trap_are_named() {
     let fixture = LoaderFixture::new();
     let [note] = &misbehaving(&fixture, LIMITS).notes()[..] else { panic!("expected one note") };
     assert!(note.contains("wasi:filesystem, wasi:sockets") && !note.contains("wasi:clocks"), "{note}");
-    let plain = guest("even.wasm");
-    assert!(
-        fixture.loader.component(&plain, &crate::tests::sha256(&plain), LIMITS).unwrap().notes().is_empty()
-    );
+    let of_interpreter = crate::with_source_digest(&guest("misbehaving.wasm"), &"0".repeat(64));
+    for bytes in [guest("even.wasm"), of_interpreter] {
+        assert!(fixture.component(&bytes, LIMITS).unwrap().notes().is_empty());
+    }
 }
 
 #[test]
 fn tenant_logs_under_the_registered_name() {
     let fixture = LoaderFixture::new();
     let loaded = misbehaving_of(&fixture, Some("green"));
-    let n_lines = |class| crate::last_lines(&weir_types::ClassName::new(class).unwrap(), 10).len();
+    let n_lines = |class| crate::last_lines(class, 10).len();
     run_commands(&*loaded, &["log"]).unwrap();
     crate::in_shadow_mode(|| run_commands(&*loaded, &["log", "log"])).unwrap();
     assert_eq!(["demo.Misbehaving@green", "demo.Misbehaving$candidate@green"].map(n_lines), [1, 2]);

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use tracing::warn;
 use weir_model::{LogLine, timestamp};
-use weir_types::ClassName;
 
 use super::{LogContext, LogSource, one_line, tenant_of};
 
@@ -86,16 +85,16 @@ pub struct LogMetrics {
 }
 
 /// Returns the last `n` lines of a class, oldest first. At most a thousand are retained.
-pub fn last_lines(class: &ClassName, n: usize) -> Vec<LogLine> {
-    LOG_BUFFER.last(class.as_str(), n).into_iter().map(RetainedLine::into_model).collect()
+pub fn last_lines(class: &str, n: usize) -> Vec<LogLine> {
+    LOG_BUFFER.last(class, n).into_iter().map(RetainedLine::into_model).collect()
 }
 
 /// Returns the lines of a class after line `number`, oldest first.
 ///
 /// # Errors
 /// Fails if some of those lines have already been evicted.
-pub fn lines_after(class: &ClassName, number: u64) -> Result<Vec<LogLine>, LogLagged> {
-    Ok(LOG_BUFFER.after(class.as_str(), number)?.into_iter().map(RetainedLine::into_model).collect())
+pub fn lines_after(class: &str, number: u64) -> Result<Vec<LogLine>, LogLagged> {
+    Ok(LOG_BUFFER.after(class, number)?.into_iter().map(RetainedLine::into_model).collect())
 }
 
 /// Returns the log counters of all classes, in no particular order.

@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, io};
 
 use super::pom::Pom;
 use crate::project::refresh_sdk;
@@ -100,7 +100,7 @@ impl<'a> Maven<'a> {
         files::write(file, b"")?;
         let mut command = match &self.reactor {
             Some(reactor) => reactor.command(self.build, &self.program),
-            None => self.build.command(&self.program),
+            None => command(self.build, &self.program),
         };
         // Each module overwrites the file. The project's comes last, because it depends on all others.
         command.args(["-q", "-B"]).args(phase).args(scope).arg("dependency:build-classpath");
@@ -184,7 +184,7 @@ impl Reactor {
     }
 
     fn command(&self, build: &Build<'_>, program: &Path) -> Command {
-        let mut command = build.command(program);
+        let mut command = command(build, program);
         command.current_dir(&self.root.dir).args(&self.selection);
         command
     }
@@ -209,6 +209,16 @@ impl Reactor {
         }
         Ok(())
     }
+}
+
+/// Returns the command for Maven. Its JVM would spend half of a short run in the optimising compiler. The user's options
+/// come later, and so take precedence.
+fn command(build: &Build<'_>, program: &Path) -> Command {
+    let mut options = OsString::from("-XX:TieredStopAtLevel=1 ");
+    options.push(env::var_os("MAVEN_OPTS").unwrap_or_default());
+    let mut command = build.command(program);
+    command.env("MAVEN_OPTS", options);
+    command
 }
 
 /// Returns the first wrapper in these directories, or else `mvn`, unless it is known to be too old.

@@ -6,7 +6,7 @@
 const HEADER: &[u8] = b"\0\x4c\x0bweir-source";
 const DIGEST_BYTES: usize = 64;
 
-/// Appends the [digest](crate::digest_of) of its source to a component.
+/// Appends the SHA-256 of its source to a component.
 pub fn with_source_digest(component: &[u8], digest: &str) -> Vec<u8> {
     debug_assert_eq!(digest.len(), DIGEST_BYTES, "the header has the section's length");
     [component, HEADER, digest.as_bytes()].concat()
