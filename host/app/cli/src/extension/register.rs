@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use clap::Args;
 use serde_json::Value;
@@ -61,6 +61,10 @@ impl Register {
         }
         let component = artifact::fetch(&self.file, self.signature.as_deref(), global.output).await?;
         let config = self.config.as_deref().map(read_config).transpose()?;
+        if self.class.is_none() {
+            let form = weir_runtime::sniff(&component.bytes).map_err(RegisterError::NotAnArtifact);
+            form.with_context(|| self.file.display().to_string())?;
+        }
         if self.dry_run {
             return self.preview(global, component, config).await;
         }
@@ -120,10 +124,10 @@ impl Register {
     ) -> anyhow::Result<()> {
         let class = match self.class {
             Some(class) => class,
-            None => {
-                let inspection = artifact::inspect_bytes(&bytes, &self.file);
-                inspection.context("cannot read the class, so name it with --class")?.class.to_string()
-            }
+            None => artifact::inspect_bytes(&bytes, &self.file)
+                .map_err(|error| anyhow!("{error:#}. To let the server load it instead, add --class"))?
+                .class
+                .to_string(),
         };
         let mut extension = ManifestExtension::default();
         extension.class = artifact::full_name(class, self.tenant.as_deref())?;
@@ -144,14 +148,7 @@ impl Register {
         options.config = config;
         (options.tenant, options.signature) = (self.tenant.clone(), signature);
         (options.force, options.shadow) = (self.force, self.shadow);
-        let class = match &self.class {
-            Some(class) => class.clone(),
-            None => {
-                let form = weir_runtime::sniff(&bytes).map_err(RegisterError::NotAnArtifact);
-                form.with_context(|| self.file.display().to_string())?;
-                return Ok(admin.upload(bytes, &options).await?);
-            }
-        };
+        let Some(class) = self.class.clone() else { return Ok(admin.upload(bytes, &options).await?) };
         let class = artifact::full_name(class, self.tenant.as_deref())?;
         let (signature, config) = (options.signature.as_deref(), options.config.as_ref());
         Ok(match self.shadow {
