@@ -216,7 +216,7 @@ mod tests {
     }
 
     /// Creates a named pipe and writes `bytes` to it from another thread.
-    fn pipe(dir: &Path, bytes: Vec<u8>) -> std::path::PathBuf {
+    fn pipe(dir: &Path, bytes: Vec<u8>) -> PathBuf {
         let path = dir.join("pipe");
         assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
         let to = path.clone();
