@@ -48,7 +48,8 @@ fn builds_of_one_version_are_compiled_once_and_told_apart() {
     };
     check("list", 0, &[&old, &new, "lister (in use)"]);
     check("diff CLASS", 0, &[&old, &new, "demo.Misbehaving  ", "time per message, mean"]);
-    let preview = check(&format!("register {new_file} --dry-run"), 0, &[&old, &new, "1 recent message"]);
+    let preview =
+        check(&format!("register {new_file} --class CLASS --dry-run"), 0, &[&old, &new, "1 recent message"]);
     assert!(preview.contains("change the extension"), "{preview}");
     assert_eq!(weir.extension(CLASS).unwrap()["sha256"], extension["sha256"]);
     check("logs CLASS --shadow", 0, &[&new, "told to log"]);

@@ -143,8 +143,9 @@ fn version_that_fails_on_a_recent_listing_needs_force() {
     let _ = weir.register(CLASS, &good).ok();
     run(&weir, &format!("listing use {CLASS}")).unwrap();
     run(&weir, "topic create t -p team=red").unwrap();
-    let list = || run(&weir, "topic list -p do=with-property -p key=team -p value=red");
-    assert!(list().unwrap().contains("default/t"));
+    let path = "/admin/v2/namespaces/public/default/topics?properties=do=with-property,key=team,value=red";
+    let topics = serde_json::json!(["persistent://public/default/t"]);
+    assert_eq!(weir.get(path), topics);
 
     let manifest = weir.home().directory().join("manifest");
     std::fs::create_dir(&manifest).unwrap();
@@ -155,14 +156,15 @@ fn version_that_fails_on_a_recent_listing_needs_force() {
     )
     .unwrap();
     let register = format!("extension register {}/bad.wasm", manifest.display());
-    assert!(output(&weir, &format!("{register} --dry-run")).contains("no walue"));
+    let preview = output(&weir, &format!("{register} --dry-run"));
+    assert!(preview.contains("no walue"), "{preview}");
     for command in [&register, &format!("apply {}", manifest.display())] {
         assert_refused(run(&weir, command), "no walue). Correct it, or use --force");
         assert_eq!(weir.active_checksum(CLASS), Some(artifacts::crc32(&good)));
     }
-    assert!(list().unwrap().contains("default/t"));
+    assert_eq!(weir.get(path), topics);
     output(&weir, &format!("{register} --force"));
-    assert_refused(list(), "no walue");
+    assert!(weir.call("GET", path, b"").reason().contains("no walue"));
 }
 
 #[test]
