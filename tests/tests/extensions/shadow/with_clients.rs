@@ -260,8 +260,7 @@ fn always_failing_candidate_is_stopped() {
         assert!(state.starts_with("stopped: the candidate returned no verdict for "), "{state}");
         assert!(state.contains(&format!("last failure: {kind}: ")), "{state}");
         assert!(
-            command(&weir, &["extension", "list"], 0)
-                .contains("state stopped: the candidate returned no verdict")
+            command(&weir, &["extension", "list"], 0).contains("(stopped: the candidate returned no verdict")
         );
         assert!(
             weir.log().iter().any(|line| line.contains("WARN") && line.contains("candidate stopped")),
