@@ -171,7 +171,7 @@ fn candidate_has_no_effect_and_differences_are_reported() {
         assert!(table.contains(expected), "{table}");
     }
     let list = command(&weir, &["extension", "list"], 0);
-    assert!(list.contains("in shadow mode, state running (weir extension diff demo.Swap)"), "{list}");
+    assert!(list.contains("(running); to compare it, run weir extension diff demo.Swap"), "{list}");
     let shown = command(&weir, &["extension", "show", SWAP], 0);
     assert!(shown.lines().any(|line| line.starts_with("candidate ") && line.ends_with("running")), "{shown}");
     let metrics = weir.call("GET", "/metrics", b"").ok().to_string();
@@ -260,8 +260,7 @@ fn always_failing_candidate_is_stopped() {
         assert!(state.starts_with("stopped: the candidate returned no verdict for "), "{state}");
         assert!(state.contains(&format!("last failure: {kind}: ")), "{state}");
         assert!(
-            command(&weir, &["extension", "list"], 0)
-                .contains("state stopped: the candidate returned no verdict")
+            command(&weir, &["extension", "list"], 0).contains("(stopped: the candidate returned no verdict")
         );
         assert!(
             weir.log().iter().any(|line| line.contains("WARN") && line.contains("candidate stopped")),

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use clap::Args;
 use serde_json::Value;
 use weir_client::Admin;
 use weir_client::admin::UploadOptions;
-use weir_client::admin::model::Registered;
+use weir_client::admin::model::{ManifestExtension, Registered};
 use weir_registry::RegisterError;
 use weir_text::ShellCommand;
 
@@ -32,17 +32,19 @@ pub(crate) struct Register {
     /// Register it for this tenant only, as the class CLASS@TENANT.
     #[arg(long)]
     tenant: Option<String>,
-    /// Configuration: inline JSON or the path of a JSON file. It is activated atomically with the
-    /// component.
+    /// Configuration: inline JSON or the path of a JSON file. It takes effect together with the component.
     #[arg(long, value_name = "FILE|JSON")]
     config: Option<String>,
-    /// Activate without a trial, even if this artifact was rolled back or rejects a binding's
-    /// configuration. Delivery pauses for such a binding unless its failure policy is `deliver`.
+    /// Activate it without a trial, even if it was rolled back, fails on recent listings, or rejects a binding's
+    /// configuration. Such a binding pauses, unless its failure policy is `deliver`.
     #[arg(long)]
     force: bool,
-    /// Register as a candidate, which runs in shadow mode and does not affect delivery.
+    /// Register it as a candidate, which runs beside the active version and does not affect delivery.
     #[arg(long, conflicts_with = "force")]
     shadow: bool,
+    /// Show how the verdicts on recent messages and topic listings would change, and change nothing.
+    #[arg(long, conflicts_with = "shadow")]
+    dry_run: bool,
     /// Exists to explain that only `weir try` has this option.
     #[arg(long, hide = true)]
     grant: Vec<String>,
@@ -52,14 +54,21 @@ impl Register {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         if !self.grant.is_empty() {
             bail!(
-                "only weir try takes --grant, because an upload cannot widen its own sandbox: add `grants = {:?}` \
-                 under [extensions.\"CLASS\"] in the server's configuration file, and send the server SIGHUP",
+                "only weir try takes --grant. For a server, add `grants = {:?}` \
+                 under [extensions.\"CLASS\"] in its configuration file, and send it SIGHUP",
                 self.grant
             );
         }
         let component = artifact::fetch(&self.file, self.signature.as_deref(), global.output).await?;
-        let admin = global.admin()?;
         let config = self.config.as_deref().map(read_config).transpose()?;
+        if self.class.is_none() {
+            let form = weir_runtime::sniff(&component.bytes).map_err(RegisterError::NotAnArtifact);
+            form.with_context(|| self.file.display().to_string())?;
+        }
+        if self.dry_run {
+            return self.preview(global, component, config).await;
+        }
+        let admin = global.admin()?;
         // The response lacks the old checksum. If this fails, the upload reports why.
         let before = match global.output {
             Format::Table => admin.extensions().await.unwrap_or_default(),
@@ -107,6 +116,28 @@ impl Register {
         Ok(())
     }
 
+    async fn preview(
+        self,
+        global: &GlobalOptions,
+        Component { bytes, signature }: Component,
+        config: Option<Value>,
+    ) -> anyhow::Result<()> {
+        let class = match self.class {
+            Some(class) => class,
+            None => artifact::inspect_bytes(&bytes, &self.file)
+                .map_err(|error| anyhow!("{error:#}. To let the server load it instead, add --class"))?
+                .class
+                .to_string(),
+        };
+        let mut extension = ManifestExtension::default();
+        extension.class = artifact::full_name(class, self.tenant.as_deref())?;
+        extension.sha256 = Some(weir_registry::digest_of(&bytes));
+        extension.size = Some(bytes.len() as u64);
+        extension.signature = signature;
+        extension.config = config;
+        super::preview(global, extension, &[bytes.into()], self.force).await
+    }
+
     async fn upload(
         &self,
         admin: &Admin,
@@ -117,14 +148,7 @@ impl Register {
         options.config = config;
         (options.tenant, options.signature) = (self.tenant.clone(), signature);
         (options.force, options.shadow) = (self.force, self.shadow);
-        let class = match &self.class {
-            Some(class) => class.clone(),
-            None => {
-                let form = weir_runtime::sniff(&bytes).map_err(RegisterError::NotAnArtifact);
-                form.with_context(|| self.file.display().to_string())?;
-                return Ok(admin.upload(bytes, &options).await?);
-            }
-        };
+        let Some(class) = self.class.clone() else { return Ok(admin.upload(bytes, &options).await?) };
         let class = artifact::full_name(class, self.tenant.as_deref())?;
         let (signature, config) = (options.signature.as_deref(), options.config.as_ref());
         Ok(match self.shadow {
