@@ -8,7 +8,7 @@ import time
 
 import fastavro
 import servers
-from pulsar import InitialPosition, MessageId
+from pulsar import ConsumerType, InitialPosition, MessageId
 from pulsar.schema import AvroSchema
 
 ORDER = {"region": "eu", "email": "hidden@example.com"}
@@ -123,6 +123,41 @@ def replaced_schema_with_backlog(cluster, gateway, topic):
     assert str(kept).count("may have the earlier definition") == 1, kept
 
 
+def replaced_schema_with_quarantine(cluster, gateway, topic):
+    """The replacement comes after the message has been quarantined, so its dead letter says nothing of it."""
+
+    def publish(schema, *labels):
+        typed = AvroSchema(None, schema_definition=schema)
+        with contextlib.closing(
+            cluster.client.create_producer(topic, schema=typed)
+        ) as producer:
+            for label in labels:
+                producer.send(ORDER, {"n": label})
+
+    gateway.bind("1 / int(properties.n) == 1", topic=topic)
+    query = f"topic={topic}&subscription=s"
+    with contextlib.closing(
+        gateway.client.subscribe(topic, "s", consumer_type=ConsumerType.Shared)
+    ):
+        publish(definition("region", "email"), "1", "0", "1")
+        (letter,) = servers.until(
+            "the quarantine",
+            lambda: gateway.call("GET", f"/weir/v1/quarantine?{query}")["messages"],
+        )
+    show = f"/weir/v1/quarantine/message?{query}&message={letter['id']}"
+    assert len(gateway.call("GET", show)["decoded"]["messages"]) == 1
+    cluster.call("DELETE", f"/admin/v2/schemas/{topic}/schema?force=true")
+    publish(definition("email", "region"), "1")
+    assert not gateway.call("GET", show)["decoded"]["messages"]
+    try:
+        release = gateway.call(
+            "POST", f"/weir/v1/quarantine/release?{query}&all=true&to={topic}2&force=true"
+        )
+    except servers.StepError as error:
+        release = error
+    assert "would be read with the new one" in str(release), release
+
+
 def cleared_backlog(cluster, gateway, topic):
     def publish(keep, count):
         for _ in range(count - 1):
@@ -182,6 +217,7 @@ def main(arguments, stack):
     replaced_schema(cluster, gateway, f"{namespace}/generated", None)
     replaced_schema(cluster, gateway, f"{namespace}/named", "shop")
     replaced_schema_with_backlog(cluster, gateway, f"{namespace}/backlog")
+    replaced_schema_with_quarantine(cluster, gateway, f"{namespace}/letters")
     cleared_backlog(cluster, gateway, f"{namespace}/jobs")
     cleared_backlog_of_batches(cluster, gateway, f"{namespace}/batches")
     embedded = stack.enter_context(contextlib.closing(servers.Weir(arguments.weir, [])))

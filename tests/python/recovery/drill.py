@@ -95,17 +95,17 @@ class Drill:
         """Returns whether nothing is left to do, and the output."""
         done = self.site.run(weir, *words, check=False)
         self.printed += done.stdout + done.stderr
-        assert done.returncode == 0 or "The rollback is stored" in done.stderr, done
+        assert done.returncode == 0 or "The rollback itself is done" in done.stderr, done
         return done.returncode == 0 and "--rewind" in words, done.stdout
 
     def rewind(self, weir, words):
         done = self.site.run(weir, *words, check=False)
-        if re.search("stop (them|it)", done.stdout):
+        if re.search("[Ss]top (them|it)", done.stdout):
             self.site.disconnect()
         return done
 
     def follow(self, weir, printed):
-        if re.search("stop (them|it)", printed):
+        if re.search("[Ss]top (them|it)", printed):
             self.site.disconnect()
         if "keep it stopped" in printed:
             for name in self.site.cumulative & self.site.consumers.keys():

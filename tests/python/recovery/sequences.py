@@ -61,4 +61,4 @@ def run(arguments, cluster):
         bind_wrongly()
         site.run(weir, "subscription", "delete", site.topic, "-s", "s")
         site.connect(weir, "s")
-        roll_back("a rewind to earliest is left")
+        roll_back("run the rewind to earliest yourself")

@@ -65,7 +65,7 @@ impl Peek {
         let found = global.admin()?.messages(&query).await?;
         if let Some(id) = id.filter(|_| found.messages.is_empty()) {
             let reason = absence(&found).unwrap_or_else(|| {
-                "the topic does not store it; if it is in quarantine, use `weir quarantine show`".to_owned()
+                "the topic does not store it, or it is not its message's first chunk; if it is in quarantine, use `weir quarantine show`".to_owned()
             });
             bail!(Coded(
                 ErrorCode::MissingMessage,

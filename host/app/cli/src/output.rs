@@ -60,9 +60,9 @@ pub(super) fn paragraph(text: &str) {
 /// Writes a message payload and a newline: escaped on a terminal, unchanged for a pipe or a file.
 pub(super) fn payload(bytes: &[u8]) {
     if std::io::stdout().is_terminal() {
-        line(&as_text(bytes))
+        line(&as_text(bytes));
     } else {
-        write_bytes(&[bytes, b"\n"].concat())
+        write_bytes(&[bytes, b"\n"].concat());
     }
 }
 

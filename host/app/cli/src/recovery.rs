@@ -175,7 +175,7 @@ fn print_rewind(rewind: &Rewind) {
     }
     match &rewind.problem {
         _ if position == Rewind::EARLIEST => {
-            output::line("    This can deliver every stored message again, so run it yourself.")
+            output::line("    This can deliver every stored message again, so run it yourself.");
         }
         Some(problem) if rewind.rewound => output::line(&format!("    {problem}")),
         Some(problem) => output::line(&format!("    failed: {problem}")),

@@ -210,9 +210,9 @@ fn print_list(TableList { tables, .. }: &TableList) {
         ]);
     }
     if tables.is_empty() {
-        output::line("there are no tables; create one with weir table put")
+        output::line("there are no tables; create one with weir table put");
     } else {
-        list.print()
+        list.print();
     }
 }
 

@@ -77,14 +77,15 @@ pub(crate) fn log_failures(
             debug!(%topic, subscription, ledger, entry, index, %failure, "filter failed on a message again");
             continue;
         }
-        let Some(suppressed) = FAILURE_LIMIT.lock().take(Instant::now()) else { continue };
+        // The log of a class has its own limit.
         let id = position.message_id(topic, Some(index));
+        chain.log_context().enter();
+        log_failed_message(class.as_str(), &identity.version, &identity.sha256, &id, cause.cause());
+        let Some(suppressed) = FAILURE_LIMIT.lock().take(Instant::now()) else { continue };
         warn!(
             %topic, subscription, %id, ledger, entry, index, policy, %failure, suppressed,
             "filter failed on a message"
         );
-        chain.log_context().enter();
-        log_failed_message(class.as_str(), &identity.version, &identity.sha256, &id, cause.cause());
     }
 }
 

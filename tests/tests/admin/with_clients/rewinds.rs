@@ -44,7 +44,7 @@ impl<'a> Mistake<'a> {
     #[track_caller]
     fn assert_listed(&self, text: &str) {
         let printed = self.roll_back(" --rewind").unwrap_err();
-        assert!(printed.contains(text) && printed.contains("The rollback is stored"), "{printed}");
+        assert!(printed.contains(text) && printed.contains("The rollback itself is done"), "{printed}");
     }
 }
 

@@ -20,6 +20,15 @@ use crate::output;
 pub(crate) fn print(found: &StoredMessages, subscription: Option<&str>) -> anyhow::Result<()> {
     for message in &found.messages {
         output::json_line(&Line::new(found, message, subscription))?;
+        let id = &message.id;
+        if has_lost_schema(found, message) {
+            output::note(&format!("the sample of {id} has no schema, because that has been deleted"));
+        }
+        if lacks_producer(message) {
+            output::note(&format!(
+                "the sample of {id} has no producer, sequence id or publish time, because its dead letter lacks them"
+            ));
+        }
     }
     if let Some(settings) = &found.payload_settings {
         let protobuf =
@@ -31,6 +40,16 @@ pub(crate) fn print(found: &StoredMessages, subscription: Option<&str>) -> anyho
         ));
     }
     Ok(())
+}
+
+/// Returns whether a message names a schema that no longer exists. The latest one cannot stand in for that.
+fn has_lost_schema(found: &StoredMessages, message: &StoredMessage) -> bool {
+    message.schema_version.is_some() && found.schema_of(message).is_none()
+}
+
+/// An older dead letter does not record the producer, the sequence id and the publish time.
+fn lacks_producer(message: &StoredMessage) -> bool {
+    message.producer.is_empty() && message.publish_time == 0
 }
 
 #[derive(Default, Serialize)]
@@ -49,8 +68,7 @@ impl Line {
         message.ordering_key.iter().for_each(|key| line.set_bytes("ordering-key", key));
         line.set("topic", &message.topic);
         line.set_some("subscription", subscription);
-        // An older dead letter does not record these.
-        if !message.producer.is_empty() || message.publish_time != 0 {
+        if !lacks_producer(message) {
             line.set("producer", &message.producer);
             line.set("sequence-id", message.sequence_id);
             line.set("publish-time", message.publish_time);
@@ -66,7 +84,7 @@ impl Line {
         found
             .latest_schema
             .iter()
-            .filter(|it| !is_writer(it))
+            .filter(|it| !is_writer(it) && !has_lost_schema(found, message))
             .for_each(|it| line.set_schema("latest-schema", it));
         line.set_some("has-moved-fields", (writer.is_none() && found.has_moved_fields).then_some(true));
         line

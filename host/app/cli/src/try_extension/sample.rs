@@ -295,12 +295,9 @@ fn of_stored(
     let settings = settings.map(Ok).or_else(|| page.payload_settings.map(settings_of)).transpose()?;
     let format = |version: Option<i64>| {
         let writer = version.and_then(|version| schemas.get(&version).cloned());
-        Format::cached(FormatSpec {
-            writer,
-            latest: latest.clone(),
-            has_moved_fields,
-            settings: settings.clone(),
-        })
+        // The latest schema cannot stand in for one that has been deleted.
+        let latest = latest.clone().filter(|_| version.is_none() || writer.is_some());
+        Format::cached(FormatSpec { writer, latest, has_moved_fields, settings: settings.clone() })
     };
     let samples = page.messages.into_iter().map(|message| Sample {
         origin: Origin::Id(message.id),
@@ -464,6 +461,19 @@ mod tests {
             let [read, stored] =
                 [read, stored].map(|it| format!("{:?}", MessageFields { format: Arc::clone(&format), ..it }));
             assert_eq!(read, stored, "{line}");
+        }
+    }
+
+    #[test]
+    fn latest_schema_does_not_stand_in_for_a_deleted_one() {
+        let message =
+            json!({ "id": "5:3:-1", "topic": "persistent://a/b/c", "payload": "a", "schema-version": 0 });
+        let latest = json!({ "version": -1, "type": "AVRO", "definition": r#"{"type":"int"}"# });
+        let page: StoredMessages =
+            serde_json::from_value(json!({ "messages": [message], "latest-schema": latest })).unwrap();
+        let line = serde_json::to_string(&Line::new(&page, &page.messages[0], None)).unwrap();
+        for read in [sample(&line).unwrap(), of_stored(page, "s", None).unwrap().remove(0)] {
+            assert_eq!(read.message.format.spec(), &FormatSpec::default(), "{line}");
         }
     }
 

@@ -168,7 +168,7 @@ impl SchemaLookups {
     }
 
     /// Returns when version 0 was registered. Only the admin API has that time, and older brokers answer 0.
-    async fn first_registration(&self, topic: &TopicName) -> Result<Option<u64>, RequestError> {
+    pub(crate) async fn first_registration(&self, topic: &TopicName) -> Result<Option<u64>, RequestError> {
         let path = format!("schemas/{}/{}/schema/0", topic.namespace(), encode(topic.base().local()));
         match self.rest.get_path::<Value>(&path, None).await {
             Ok(schema) => Ok(schema.unwrap_or_default()["timestamp"].as_u64().filter(|millis| *millis > 0)),

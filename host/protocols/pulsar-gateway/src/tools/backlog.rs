@@ -67,6 +67,17 @@ impl Letter {
             || released::has_doubtful_schema(&self.record.reason)
     }
 
+    /// Returns whether it names a schema version from before its topic's first one was `registered`, as after the topic has
+    /// been deleted and created again.
+    pub(crate) fn predates_schemas(&self, registered: Option<u64>) -> bool {
+        self.schema_version().is_some() && registered.is_some_and(|time| time > self.record.quarantined_at)
+    }
+
+    /// Returns the schema version of its message, in hex.
+    pub(crate) fn schema_version(&self) -> Option<&String> {
+        self.properties.get(property::SCHEMA_VERSION).filter(|version| !version.is_empty())
+    }
+
     /// Returns whether the letter has the message, or any message of the entry if no index is given.
     pub(crate) fn has(&self, (position, index): Origin) -> bool {
         self.origin.0 == position && self.origin.1.zip(index).is_none_or(|(own, wanted)| own == wanted)

@@ -36,9 +36,13 @@ impl Gateway {
                 backlog.ensure_complete()?;
                 return Err(not_quarantined(topic, subscription, message));
             };
-            let mut replay = None;
+            let (mut replay, mut registered) = (None, None);
+            if letter.schema_version().is_some() {
+                registered = self.schemas.first_registration(topic).await?;
+            }
             if !letter.is_damaged()
                 && !letter.has_doubtful_schema()
+                && !letter.predates_schemas(registered)
                 && let Some(parts) = assemble(&mut backlog, &letter).await?
             {
                 let context = self.tool_context(&TopicName::new(&letter.record.topic)?, None, false).await?;

@@ -18,7 +18,7 @@ use crate::cluster::credentials::Credentials;
 use crate::cluster::side_connection::{SideConnection, unexpected};
 use crate::cluster::side_producer::{EntryParts, SideProducer};
 use crate::cluster::until;
-use crate::delivery::dead_letter::{property, restore_properties};
+use crate::delivery::dead_letter::restore_properties;
 use crate::tools::backlog::{Letter, Origin};
 
 /// The subscription that retains released messages on a topic that has no other.
@@ -41,6 +41,9 @@ pub(super) struct Target<'a> {
     deadline: Instant,
     partitions: Option<u32>,
     /// One producer for each partition, so that messages stay in order.
+    /// When the source's first schema was registered, once the cluster has been asked.
+    #[expect(clippy::option_option, reason = "the cluster may not know it")]
+    registered: Option<Option<u64>>,
     open: HashMap<TopicName, OpenProducer>,
     /// The messages that have receipts. It is complete after [`finish`](Self::finish).
     pub(super) stored: HashSet<Origin>,
@@ -67,6 +70,7 @@ impl<'a> Target<'a> {
             credentials: gateway.cluster.own_credentials().await?,
             deadline: Instant::now() + TIMEOUT,
             partitions: destination.topic.partition().map(|_| 0),
+            registered: None,
             open: HashMap::new(),
             stored: HashSet::new(),
             warning: None,
@@ -93,14 +97,17 @@ impl<'a> Target<'a> {
     }
 
     async fn try_send(&mut self, letter: &Letter, entries: Vec<EntryParts>) -> Result<(), RequestError> {
-        if letter.has_doubtful_schema() {
+        let (source, first) = (TopicName::new(&letter.record.topic)?, &entries[0].0);
+        let version = letter.schema_version();
+        if version.is_some() && self.registered.is_none() {
+            self.registered = Some(self.gateway.schemas.first_registration(&source).await?);
+        }
+        if letter.has_doubtful_schema() || letter.predates_schemas(self.registered.flatten()) {
             return Err(RequestError::not_allowed(
                 "a message may have a schema that has been deleted, and would be read with the new one; read it from \
                  the dead-letter topic with its own definition, publish it again, and then drop it",
             ));
         }
-        let (source, first) = (TopicName::new(&letter.record.topic)?, &entries[0].0);
-        let version = letter.properties.get(property::SCHEMA_VERSION).filter(|version| !version.is_empty());
         let format = (version.cloned(), !first.encryption_keys.is_empty());
         let topic = self.route(&source, first.partition_key.as_deref()).await?;
         if let Entry::Occupied(open) = self.open.entry(topic.clone())
