@@ -102,4 +102,3 @@ pub use substitute::Place;
 pub use trial::Trial;
 pub use version_metrics::VersionTotals;
 pub use watch::{Inventory, WatchOptions, Watcher};
-pub use weir_runtime::{source_digest, with_source_digest};

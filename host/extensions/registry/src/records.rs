@@ -52,7 +52,7 @@ pub(crate) struct VersionRecord {
     /// by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Arc<str>>,
-    /// The [digest of its source](crate::source_digest), if weir has built it.
+    /// The [digest of its source](weir_runtime::source_digest), if weir has built it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_digest: Option<String>,
     /// Set for a previous version.
@@ -103,7 +103,7 @@ pub(crate) struct RollbackRecord {
     /// Newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub same_configs: Vec<String>,
-    /// The [digest of its source](crate::source_digest), by which other builds are refused too.
+    /// The [digest of its source](weir_runtime::source_digest), by which other builds are refused too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_digest: Option<String>,
 }

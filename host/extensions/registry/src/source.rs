@@ -108,7 +108,7 @@ impl IncomingArtifact {
     /// Returns the record of this artifact as a version that is registered now.
     pub(crate) fn record(&self, description: &Description, form: Form) -> VersionRecord {
         let record = VersionRecord::new(description, self.checksums.clone(), form, self.origin.clone());
-        let source_digest = crate::source_digest(&self.bytes).map(str::to_owned);
+        let source_digest = weir_runtime::source_digest(&self.bytes).map(str::to_owned);
         VersionRecord { signature: self.signature.clone(), source_digest, ..record }
     }
 }

@@ -26,9 +26,9 @@ use weir_model::Registered;
 use weir_model::recording::Recorder;
 use weir_registry::{
     ClassChange, ClassRequests as _, GroupRegistration, MAX_GROUPS, Reference, RegisterError, Registry,
-    Source, digest_of, source_digest,
+    Source, digest_of,
 };
-use weir_runtime::NameLocks;
+use weir_runtime::{NameLocks, source_digest};
 use weir_state::Stores;
 use weir_types::{ClassName, Key, Scope};
 

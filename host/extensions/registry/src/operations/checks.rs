@@ -101,7 +101,7 @@ fn rollback_of(state: &State, class: &ClassName, incoming: &IncomingArtifact) ->
     let own = entry.as_ref().map(|entry| entry.registration.rolled_back.clone());
     // If the active version has this source, someone has accepted it again.
     let active = entry.as_ref().and_then(|entry| entry.registration.active.source_digest.as_deref());
-    let source = crate::source_digest(&incoming.bytes).filter(|source| active != Some(source));
+    let source = weir_runtime::source_digest(&incoming.bytes).filter(|source| active != Some(source));
     // A file is registered with the shared rollbacks instead, so that its subscriptions pause.
     let sharing = state.sharing.get().filter(|_| matches!(incoming.origin, Origin::Upload(_)));
     let records = own.or_else(|| Some(sharing?.rollbacks.lock().get(&key)?.records.clone()))?;

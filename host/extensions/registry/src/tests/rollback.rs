@@ -88,7 +88,7 @@ fn rollback_refuses_other_builds_of_the_same_source() {
     let mut fixture = with_versions(&["1"]);
     let build = |source: &str, noise: &str| {
         let bytes = [&component("demo.F", "2"), b"\n".as_slice(), noise.as_bytes()].concat();
-        crate::with_source_digest(&bytes, &digest_of(source.as_bytes()))
+        weir_runtime::with_source_digest(&bytes, &digest_of(source.as_bytes()))
     };
     fixture.upload("demo.F", &build("wrong", "a")).unwrap();
     roll_back(&fixture).unwrap();

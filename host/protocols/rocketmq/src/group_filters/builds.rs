@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tracing::info;
-use weir_registry::with_source_digest;
+use weir_runtime::with_source_digest;
 use weir_types::ClassName;
 
 /// Maximum number of uploads that are being built or wait for that. Each occupies a blocking thread.
