@@ -7,8 +7,9 @@
 //! A non-persistent topic drops what it has no permits for, so a healthy consumer of one asks for all that the client can
 //! take. The connection bounds its memory instead, by not reading while too much is being evaluated or written.
 //!
-//! A consumer that has its subscription to itself also asks for the messages that its filters will probably reject, so
-//! that it does not wait for the broker after each. On other types, that would take work from idle consumers.
+//! The gateway also asks for messages that the filters will probably reject, so that it does not wait for the broker after
+//! each. A consumer that has its subscription to itself needs that only with a small receiver queue. On other types, it would
+//! take work from idle consumers, so it is only for a client that keeps up, and whose permits cover few batches.
 
 use super::{Dispatch, Queue};
 use crate::delivery::memory::Shortage;
@@ -33,8 +34,29 @@ const LARGE_QUEUE: i64 = 10 * MAX_SCAN_AHEAD;
 /// Number of decided messages at which the pass rate forgets half of its past.
 const PASS_RATE_WINDOW: i64 = 32_000;
 
-/// A larger receiver queue is recommended if the client has at most this many permits, and accepts a tenth or less.
+/// A client with at most this many permits wants little of a shared subscription at a time. A larger receiver queue is
+/// recommended if it accepts a tenth or less.
 const SMALL_QUEUE: i64 = 50;
+
+/// The largest multiple of its permits that a client of a shared subscription is given from the broker. If the pass rate
+/// rises, that many messages can wait for it.
+const MAX_WINDOW_FACTOR: i64 = 10;
+
+/// The entries that a broker reads at once by default. It reads again whatever it had no permits for.
+const BROKER_READ_ENTRIES: i64 = 100;
+
+/// The messages of a window count towards the broker's limit of unacknowledged ones, which is 50,000 by default.
+const MAX_SHARED_WINDOW: i64 = 10_000;
+
+/// How far a consumer reads beyond its client's permits.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scan {
+    None,
+    /// By [`MAX_SCAN_AHEAD`].
+    Little,
+    /// So that the accepted messages match the permits, up to [`BROKER_READ_ENTRIES`].
+    ByPassRate,
+}
 
 /// The messages that a queue wants from the broker. `bytes` is the memory for them, rounded up to whole messages.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +66,7 @@ pub(super) enum Demand {
     ForClient {
         queued: i64,
         bytes: usize,
-        scans_ahead: bool,
+        scan: Scan,
     },
     /// Those that fit, even if the client has no permits for them.
     Ahead {
@@ -69,6 +91,9 @@ pub(super) struct Permits {
     accepted: i64,
     /// The most permits that the client has had.
     largest: i64,
+    /// Whether the client has granted permits while it still had some, and has not run out since.
+    keeps_up: bool,
+    /// Whether some of the messages that are held or on their way were asked for beyond the client's permits.
     pub(super) has_scanned_ahead: bool,
     has_advised: bool,
 }
@@ -80,13 +105,7 @@ impl Queue {
         let window = self.rules.max_bytes / WINDOW_DIVISOR;
         let active = self.bytes - self.waiting_bytes();
         let is_stalled = self.is_stalled();
-        // What was read too far ahead is discarded, and only a persistent topic sends it again.
-        let scans_ahead = self.rules.dispatch == Dispatch::Single
-            && self.rules.is_persistent
-            && self.permits.largest < LARGE_QUEUE
-            && self.shortage == Shortage::None
-            && !self.is_waiting();
-        let for_client = |bytes| Demand::ForClient { queued: self.queued, bytes, scans_ahead };
+        let for_client = |bytes| Demand::ForClient { queued: self.queued, bytes, scan: self.scan() };
         let least = if active == 0 { ONE_MESSAGE } else { 0 };
         match self.shortage {
             _ if self.is_suspended() => Demand::Nothing,
@@ -109,6 +128,24 @@ impl Queue {
             _ if self.is_full() => Demand::Nothing,
             Shortage::Connection => for_client(least),
             _ => for_client(window.saturating_sub(active).max(least)),
+        }
+    }
+
+    fn scan(&self) -> Scan {
+        let Permits { largest, keeps_up, .. } = self.permits;
+        match self.rules.dispatch {
+            // What was read too far ahead is discarded, and only a persistent topic sends it again.
+            _ if !self.rules.is_persistent || self.shortage != Shortage::None || self.is_waiting() => {
+                Scan::None
+            }
+            Dispatch::Single if largest < LARGE_QUEUE => Scan::Little,
+            // A slow link leaves entries ready, although the client has permits.
+            Dispatch::Shared | Dispatch::ByKey
+                if largest > SMALL_QUEUE && keeps_up && self.ready.is_empty() =>
+            {
+                Scan::ByPassRate
+            }
+            _ => Scan::None,
         }
     }
 
@@ -165,12 +202,14 @@ impl Permits {
             decided: 0,
             accepted: 0,
             largest: relayed,
+            keeps_up: false,
             has_scanned_ahead: false,
             has_advised: false,
         }
     }
 
     pub(super) fn grant(&mut self, permits: u32) {
+        self.keeps_up = self.client > 0;
         self.client = self.client.saturating_add(permits.into());
         self.largest = self.largest.max(self.client);
     }
@@ -212,6 +251,22 @@ impl Permits {
 
     pub(super) fn delivered(&mut self, permits: u32) {
         self.client -= i64::from(permits);
+        self.keeps_up &= self.client > 0;
+    }
+
+    /// Returns how many messages to ask for beyond the `needed` ones.
+    fn ahead(&self, scan: Scan, needed: i64) -> i64 {
+        let stored_each = (self.decided / self.accepted.max(1)).max(1);
+        match scan {
+            Scan::None => 0,
+            Scan::Little => {
+                needed.saturating_mul(stored_each - 1).min((MAX_SCAN_AHEAD / self.entry_messages).max(1))
+            }
+            Scan::ByPassRate => {
+                let one_read = (BROKER_READ_ENTRIES * self.entry_messages).min(MAX_SHARED_WINDOW);
+                self.client.saturating_mul(stored_each.min(MAX_WINDOW_FACTOR)).min(one_read) - self.client
+            }
+        }
     }
 
     /// Returns the permits to grant to the broker now.
@@ -220,13 +275,11 @@ impl Permits {
             |bytes: usize| i64::try_from(bytes.div_ceil(self.message_bytes.max(1))).unwrap_or(i64::MAX);
         let wanted = match demand {
             Demand::Nothing | Demand::ForClient { bytes: 0, .. } | Demand::Ahead { bytes: 0 } => return 0,
-            Demand::ForClient { queued, bytes, scans_ahead } => {
+            Demand::ForClient { queued, bytes, scan } => {
                 let needed = self.client.saturating_sub(queued);
-                let rejects_each = (self.decided / self.accepted.max(1) - 1).max(0);
-                let ahead =
-                    needed.saturating_mul(rejects_each).min((MAX_SCAN_AHEAD / self.entry_messages).max(1));
-                let ahead = if scans_ahead { ahead.max(0) } else { 0 };
-                self.has_scanned_ahead |= ahead > 0;
+                let ahead = self.ahead(scan, needed).max(0);
+                let is_settled = self.broker <= 0 && queued == 0;
+                self.has_scanned_ahead = ahead > 0 || (self.has_scanned_ahead && !is_settled);
                 (needed + ahead).min(fitting(bytes))
             }
             Demand::Ahead { bytes } => fitting(bytes),

@@ -2,6 +2,7 @@
 
 mod model;
 mod runs;
+mod window;
 
 use std::sync::Arc;
 
@@ -412,7 +413,7 @@ fn rewind_inside_a_chunked_message_waits_for_the_running_evaluation() {
 }
 
 #[test]
-fn only_a_single_consumer_reads_ahead_by_its_pass_rate() {
+fn only_a_single_consumer_reads_beyond_a_small_queue() {
     for (dispatch, max_round_trips) in [(Dispatch::Single, 25), (Dispatch::Shared, 500)] {
         let (mut queue, now) = (Queue::new(rules(dispatch), 0), Instant::now());
         let (mut sent, mut round_trips, mut got) = (0, 0, Vec::new());

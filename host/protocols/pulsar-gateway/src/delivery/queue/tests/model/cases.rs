@@ -21,9 +21,10 @@ fn check(case: Case, steps: impl IntoIterator<Item = Step>) {
     let World { case, connection, client_permits, broker_permits, has_skipped, .. } = world;
     assert_eq!(connection.queue.map_or(0, |queue| queue.queued), 0);
     assert_eq!(client_permits, i64::from(case.receiver_queue));
-    // Only a consumer that has the subscription to itself reads ahead, and only if something is rejected or skipped.
+    // A consumer reads ahead only if something is rejected or skipped, and on a shared subscription only with a large queue.
     let is_selective = has_skipped || case.fates.concat().iter().any(|fate| *fate != Fate::Accept);
-    let most = if case.dispatch == Dispatch::Single && is_selective { 1000 } else { client_permits };
+    let reads_ahead = case.dispatch == Dispatch::Single || case.receiver_queue > 50;
+    let most = if reads_ahead && is_selective { 1000 } else { client_permits };
     assert!((client_permits..=most).contains(&broker_permits), "{broker_permits}");
 }
 
