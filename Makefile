@@ -14,8 +14,9 @@ TOOLS := $(TARGET)/tools
 # that no dependency is compiled twice.
 SHARED_FEATURES := -p weir -p weir-features
 
-# Maven runs dozens of times for a few seconds, which is too short for the optimising compiler.
+# Maven and javac run dozens of times for a few seconds, which is too short for the optimising compiler.
 export MAVEN_OPTS += -XX:TieredStopAtLevel=1
+JAVAC := javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC
 
 .DEFAULT_GOAL := help
 
@@ -150,12 +151,12 @@ lint-go:
 	cd tests/pulsar/go && test -z "$$(gofmt -l */)" && CGO_ENABLED=0 go vet ./*/
 
 lint-java: $(PAYLOADS)/protobuf/.ready $(TARGET)/pulsar/java-4.2.4/.ready java pulsar-broker
-	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*:$(TARGET)/java/grpc/*' \
+	$(JAVAC) -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*:$(TARGET)/java/grpc/*' \
 		-d $(TOOLS)/linters/classes $(LINTED_JAVA)
-	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/4.2.0/*' -d $(TOOLS)/linters/classes tests/java/filters/*.java
-	javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/broker/classpath)" \
+	$(JAVAC) -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/4.2.0/*' -d $(TOOLS)/linters/classes tests/java/filters/*.java
+	$(JAVAC) -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/broker/classpath)" \
 		-d $(TOOLS)/linters/classes $(LINTED_PULSAR_JAVA)
-	javac -Xlint:all,-path,-classfile -Werror -proc:none -encoding UTF-8 -cp '$(PAYLOADS_CLASS_PATH)' \
+	$(JAVAC) -Xlint:all,-path,-classfile -Werror -proc:none -encoding UTF-8 -cp '$(PAYLOADS_CLASS_PATH)' \
 		-d $(TOOLS)/linters/classes $(LINTED_CLIENT_JAVA)
 
 .PHONY: lint-sdks
@@ -191,8 +192,8 @@ CLIPPY := cargo clippy --locked --workspace --features weir-state/with-tools
 clippy:
 ifeq ($(notdir $(RUSTC_WORKSPACE_WRAPPER)),rustc-with-clippy)
 	{ \
-		cargo build --locked --keep-going --workspace --lib --examples --bench '*' --test '*' && \
-		$(TEST) --no-run && $(STATE_ON_S3) --no-run && $(PLUGIN_TESTS) --no-run; \
+		cargo build --locked --keep-going --workspace --exclude guest-avro --lib --examples --bench '*' --test '*' && \
+		$(AVRO_LIBRARY) && $(TEST) --no-run && $(STATE_ON_S3) --no-run && $(PLUGIN_TESTS) --no-run; \
 	} 2>&1 | awk '!/^ +Executable / { print } /^warning: .* generated [0-9]+ warning/ { warned = 1 } END { exit warned }'
 else
 	$(CLIPPY) --all-targets -- -D warnings
@@ -240,7 +241,7 @@ java: $(ROCKETMQ_CLIENTS:%=$(TARGET)/java/%/.ready) $(TARGET)/java/grpc/.ready #
 $(TARGET)/java/%/.ready: tests/java/pom.xml tests/java/Client.java
 	rm -rf $(@D)
 	mvn -q -B -f tests/java/pom.xml -Drocketmq=$* dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
-	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes tests/java/Client.java
+	$(JAVAC) -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes tests/java/Client.java
 	touch $@
 
 # The differential test's driver, and a client that neither uploads its class nor sends a heartbeat when it reconnects.
@@ -248,7 +249,7 @@ java: $(TARGET)/java/differential/.ready $(TARGET)/java/5.1.4/.ready
 
 $(TARGET)/java/differential/.ready: $(wildcard tests/java/differential/*.java) $(TARGET)/java/5.4.0/.ready
 	rm -rf $(@D)
-	javac -nowarn -proc:none -cp '$(TARGET)/java/5.4.0/*' -d $(@D) $(filter %.java,$^)
+	$(JAVAC) -nowarn -proc:none -cp '$(TARGET)/java/5.4.0/*' -d $(@D) $(filter %.java,$^)
 	touch $@
 
 $(TARGET)/java/grpc/.ready: tests/java/grpc/pom.xml
@@ -328,25 +329,24 @@ $(TOOLS)/kubernetes/.ready:
 	touch $@
 
 # Stock Pulsar clients, each built once into a small driver program for the tests: Java 4.0 to 4.2 and an
-# old one, Go, and the Rust crate, which has its own lock file. Also `pulsar-admin`. The `python` target
-# installs the Python client.
-PULSAR_CLIENTS := $(patsubst %,java-%/.ready,4.2.4 4.1.1 4.0.9 2.10.6) go-newest rust tools-4.0.8/.ready tools-5.0.2/.ready
+# old one, and Go. Also `pulsar-admin`. The `python` target installs the Python client.
+PULSAR_CLIENTS := $(patsubst %,java-%/.ready,4.2.4 4.1.1 4.0.9 2.10.6) go-newest tools-4.0.8/.ready tools-5.0.2/.ready
 
 .PHONY: pulsar-clients
-pulsar-clients: python payload-drivers $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## install the stock Pulsar clients for all languages
+pulsar-clients: python payload-drivers $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## install the stock Pulsar clients for Java, Go and Python
 
 # Schemas and the admin client are tested only with the Java client 4.2.4.
 $(TARGET)/pulsar/java-%/.ready: tests/pulsar/java/pom.xml $(wildcard tests/pulsar/java/*.java)
 	rm -rf $(@D)
 	mvn -q -B -f $< -Dpulsar=$* dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
-	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes \
+	$(JAVAC) -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes \
 		$(if $(filter 4.2.4,$*),tests/pulsar/java/*.java,tests/pulsar/java/Client.java)
 	touch $@
 
 $(TARGET)/pulsar/tools-%/.ready: tests/pulsar/tools/pom.xml tests/pulsar/tools/Tool.java
 	rm -rf $(@D)
 	mvn -q -B -f $< -Dpulsar=$* dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
-	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes tests/pulsar/tools/Tool.java
+	$(JAVAC) -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes tests/pulsar/tools/Tool.java
 	touch $@
 
 $(TARGET)/pulsar/go-newest: $(wildcard tests/pulsar/go/go.* tests/pulsar/go/*.go)
@@ -384,16 +384,21 @@ $(PAYLOADS)/protobuf/.ready: tests/pulsar/java/payloads/pom.xml $(PAYLOADS)/v1.b
 	mkdir $(@D)/sources
 	$(@D)/protoc --descriptor_set_in=$(PAYLOADS)/v1.binpb --java_out=$(@D)/sources order.proto money.proto legacy.proto
 	$(@D)/protoc --descriptor_set_in=$(PAYLOADS)/v2.binpb --java_out=$(@D)/sources order.proto
-	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes $$(find $(@D)/sources -name '*.java')
+	$(JAVAC) -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes $$(find $(@D)/sources -name '*.java')
 	touch $@
 
 $(PAYLOADS)/java/.ready: $(wildcard tests/pulsar/java/payloads/*.java) $(PAYLOADS)/protobuf/.ready $(TARGET)/pulsar/java-4.2.4/.ready
 	rm -rf $(@D)
-	javac -nowarn -proc:none -encoding UTF-8 -cp '$(PAYLOADS_CLASS_PATH)' -d $(@D) $(filter %.java,$^)
+	$(JAVAC) -nowarn -proc:none -encoding UTF-8 -cp '$(PAYLOADS_CLASS_PATH)' -d $(@D) $(filter %.java,$^)
 	touch $@
 
 $(PAYLOADS)/go: $(wildcard tests/pulsar/go/go.* tests/pulsar/go/payloads/*.go)
 	cd tests/pulsar/go && GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $@) ./payloads
+
+# The Rust crate has its own lock file and takes minutes to build, so only `make test-full` runs it.
+.PHONY: rust-client
+rust-client: $(TARGET)/pulsar/rust
+full-repetitions full-faults compatibility record-pulsar: rust-client
 
 # The build needs protoc, which the Python packages provide.
 $(TARGET)/pulsar/rust: $(wildcard tests/pulsar/rust/Cargo.* tests/pulsar/rust/src/*) $(TARGET)/python/.ready
@@ -420,7 +425,7 @@ PULSAR ?= $(PULSAR_LINES)
 .PHONY: $(PULSAR_LINES:%=pulsar-%)
 $(PULSAR_LINES:%=pulsar-%): pulsar-%: $(TARGET)/pulsar/versions/%/classpath
 pulsar-5.0:
-	javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/versions/5.0/classpath)" \
+	$(JAVAC) -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/versions/5.0/classpath)" \
 		-d $(TARGET)/pulsar/versions/5.0/classes tests/pulsar/versions/*.java
 
 $(TARGET)/pulsar/versions/%/classpath: tests/pulsar/versions/pom.xml
@@ -454,7 +459,7 @@ screenshot: browser build ## regenerate docs/console.png from `weir demo`
 
 .PHONY: compatibility
 compatibility: guests pulsar-clients pulsar-broker build ## regenerate docs/clients.md by running the stock clients
-	$(WRITE) compatibility::
+	$(WRITE) compatibility_page_matches
 
 .PHONY: reference
 reference: guests build ## regenerate the differences between weir's and Pulsar's responses (tests/pulsar/broker/answers.txt)
@@ -464,7 +469,7 @@ reference: guests build ## regenerate the differences between weir's and Pulsar'
 record-pulsar: guests build pulsar-clients pulsar-broker ## start a real Pulsar and record its responses again; then run `make compatibility reference`
 	addresses=$$(tests/pulsar/broker/start $(TARGET)/pulsar/broker); \
 	trap 'kill $$(cat $(TARGET)/pulsar/broker/pid)' EXIT; \
-	WEIR_TESTS_BROKER="$$addresses" $(WRITE) reference:: compatibility:: --skip through_gateway
+	WEIR_TESTS_BROKER="$$addresses" $(WRITE) reference:: compatibility_page_matches --skip through_gateway
 
 # --- benchmarks ---------------------------------------------------------------------------------------
 

@@ -32,6 +32,18 @@ guest-components: guest-target
 	cargo build --locked --profile guest $(addprefix -p ,$(guests)) --target $(guest_wasm)
 	@$(call copy_components,$(guests))
 
+# The filter that uses the SDK's feature `avro`. As a native library, it shares weir's build of the Avro library.
+AVRO_LIBRARY := cargo build --locked $(SHARED_FEATURES) -p guest-avro --lib
+
+.PHONY: avro-library avro-component
+avro-library:
+	$(AVRO_LIBRARY)
+	@$(call copy_libraries,debug,guest-avro)
+
+avro-component: guest-target
+	cargo build --locked --profile guest -p guest-avro --target $(guest_wasm)
+	@$(call copy_components,guest-avro)
+
 release-guests: guest-components
 	cargo build --locked --profile guest $(addprefix -p ,$(guests))
 	@$(call copy_libraries,guest,$(guests))

@@ -9,6 +9,8 @@ TEST := cargo test --locked --no-fail-fast --config 'target."cfg(unix)".runner="
 # The binary with the integration tests of all tiers. Without `--bin weir`, Cargo would compile the macros that both
 # use again, with another `lto` setting.
 TIERS := $(TEST) --test it --bin weir
+# Pulsar's and RocketMQ's JVMs wake every millisecond. They inherit this slack, which saves a tenth of the tiers' CPU time.
+SLACK := echo 5000000 > /proc/self/timerslack_ns;
 WITHOUT_FULL := --skip full::
 OTHER_TIERS := with_clients:: with_brokers:: with_tools::
 
@@ -52,7 +54,7 @@ programs-clients programs-brokers programs-tools: programs-%:
 
 .PHONY: for-clients for-brokers for-tools
 for-clients for-brokers for-tools: for-%: programs-%
-	@$(MAKE) --no-print-directory $(installs_$*) guests build
+	@$(MAKE) --no-print-directory $(installs_$*) guests build $(if $(filter tools,$*),avro-library)
 
 # `browser` is first, because it fails if Chromium is missing and cannot be installed.
 .PHONY: tool-downloads
@@ -64,7 +66,7 @@ test-clients: ## test with the stock Pulsar and RocketMQ clients ([FILTER=…])
 test-brokers: ## test with real Pulsar and RocketMQ brokers ([FILTER=…])
 test-tools: $(if $(FILTER),,test-state-on-s3) ## test with SDK compilers, object stores, a browser, Helm and other tools ([FILTER=…])
 test-clients test-brokers test-tools: test-%: for-%
-	$(TIERS) -- $(WITHOUT_FULL) $(patsubst %,--skip %,$(filter-out with_$*::,$(OTHER_TIERS))) $(or $(FILTER),with_$*::)
+	$(SLACK) $(TIERS) -- $(WITHOUT_FULL) $(patsubst %,--skip %,$(filter-out with_$*::,$(OTHER_TIERS))) $(or $(FILTER),with_$*::)
 
 # The only unit tests that need another program.
 STATE_ON_S3 := $(TEST) $(SHARED_FEATURES) -p weir-state --features weir-state/with-tools --lib
@@ -76,7 +78,7 @@ test-state-on-s3: for-tools
 # One process runs the three tiers, so that they share a Pulsar cluster.
 .PHONY: test-other-tiers
 test-other-tiers: for-tools
-	$(TIERS) -- $(WITHOUT_FULL) $(OTHER_TIERS)
+	$(SLACK) $(TIERS) -- $(WITHOUT_FULL) $(OTHER_TIERS)
 
 # --- everything ---------------------------------------------------------------------------------------
 
@@ -100,5 +102,5 @@ test-full: programs-tools ## run `make test-all`, then rustdoc and every full-* 
 	+@tests/steps $(ALL_STEPS) $(FULL_PARTS)
 
 .PHONY: full-repetitions
-full-repetitions: for-tools plugins older-go pulsar-4.0 rocketmq-matrix ## run the modules named `full`: other versions, languages, sizes and modes ([FILTER=START_OF_NAME])
+full-repetitions: for-tools plugins avro-component older-go pulsar-4.0 rocketmq-matrix ## run the modules named `full`: other versions, languages, sizes and modes ([FILTER=START_OF_NAME])
 	$(TIERS) -- full::$(FILTER)

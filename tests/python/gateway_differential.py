@@ -23,13 +23,12 @@ from differential.stage import Stage
 
 
 def sample(clients, turn):
-    """Returns the clients and filters of the short form. The last three differ between scenarios."""
+    """Returns the clients and filters of the short form. The last two differ between scenarios."""
     rewritten = [client for client in clients if str(client) in ("python-on", "go-on", "java-4.0.9-on")] or clients
     return [
         (clients[0], "selective"),
         (rewritten[turn % len(rewritten)], "selective"),
-        (clients[turn % len(clients)], ["none", "all", "selective"][turn % 3]),
-        (clients[(turn + 1) % len(clients)], ["none-copied", "selective-copied"][turn % 2]),
+        (clients[turn % len(clients)], ["none", "selective-copied", "all", "none-copied", "selective"][turn % 5]),
     ]
 
 

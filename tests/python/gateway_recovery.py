@@ -11,6 +11,7 @@ if __name__ == "__main__":
     servers.add_arguments(parser)
     parser.add_argument("--guide", action="store_true", help="run the guide instead of the drill")
     parser.add_argument("--model", action="store_true", help="run the model instead of the drill")
+    parser.add_argument("--gateway-only", action="store_true", help="leave the embedded broker out of the model")
     parser.add_argument("--seeds", type=int, default=1)
     parser.add_argument("--routes", nargs="+", choices=drill.ROUTES, default=drill.ROUTES)
     parser.add_argument("--scale", type=int, default=1, help="a factor for the numbers of messages")
@@ -22,7 +23,8 @@ if __name__ == "__main__":
         elif arguments.model:
             for seed in range(arguments.seeds):
                 model.run(arguments, cluster, seed)
-                model.run(arguments, None, seed)
+                if not arguments.gateway_only:
+                    model.run(arguments, None, seed)
         else:
             sequences.run(arguments, cluster)
             for seed in range(arguments.seeds):

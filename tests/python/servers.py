@@ -29,6 +29,7 @@ TIMEOUT_SECONDS = int(os.getenv("WEIR_TESTS_TIMEOUT", "150"))
 PORTS = itertools.count(random.randrange(10_000, 19_000))
 # By default, a JVM prints its own warnings to standard output, where they would be taken for a driver's replies.
 JVM = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-Xlog:all=warning:stderr"]
+JVM += ["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]
 
 
 class StepError(Exception):

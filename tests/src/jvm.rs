@@ -24,7 +24,7 @@ const STARTS_WITHOUT_ARCHIVE: u32 = 6;
 /// Returns the command that runs `main`, a class or a source file, with the client that is installed in `directory`.
 pub(crate) fn driver(directory: &Path, options: &[&str], main: &str) -> Command {
     let mut command = Command::new("java");
-    command.args(QUICK_START).args(options).args(class_data_option(directory, main));
+    command.args(QUICK_START).args(options).args(class_data_option(directory, options, main));
     // The JVM's own warnings would be taken for replies on standard output.
     command.args(["-Xlog:disable", "-Xlog:all=warning:stderr"]);
     // The class path must begin with that of the archive, which can have only jars.
@@ -33,7 +33,7 @@ pub(crate) fn driver(directory: &Path, options: &[&str], main: &str) -> Command 
 }
 
 /// Returns the option that lists classes or uses the archive. There is none while another test builds the archive.
-fn class_data_option(directory: &Path, main: &str) -> Option<String> {
+fn class_data_option(directory: &Path, options: &[&str], main: &str) -> Option<String> {
     let name = Path::new(main).file_name().expect("the driver has a name");
     let archive = directory.join(name).with_extension("jsa");
     if !archive.exists() {
@@ -45,7 +45,7 @@ fn class_data_option(directory: &Path, main: &str) -> Option<String> {
             ));
         }
         if earlier_starts == STARTS_WITHOUT_ARCHIVE {
-            build_archive(directory, &archive);
+            build_archive(directory, options, &archive);
         }
     }
     archive.exists().then(|| format!("-XX:SharedArchiveFile={}", archive.display()))
@@ -65,7 +65,9 @@ fn class_list(archive: &Path, start: u32) -> PathBuf {
 }
 
 /// Builds the archive from the longest list. If the JVM cannot, the driver only starts more slowly.
-fn build_archive(directory: &Path, archive: &Path) {
+///
+/// An archive of linked classes is used only with the `options` that it was built with.
+fn build_archive(directory: &Path, options: &[&str], archive: &Path) {
     let lists =
         (0..STARTS_WITHOUT_ARCHIVE).filter_map(|start| fs::read_to_string(class_list(archive, start)).ok());
     let longest = lists.max_by_key(String::len).unwrap_or_default();
@@ -76,7 +78,10 @@ fn build_archive(directory: &Path, archive: &Path) {
     let (list, built) = (scratch.path().join("list"), scratch.path().join("archive"));
     fs::write(&list, format!("{complete_lines}\n")).expect("the list is written");
     let mut dump = Command::new("java");
-    dump.args(QUICK_START).args(["-Xmx256m", "-Xshare:dump", "-cp"]).arg(directory.join("*"));
+    dump.args(QUICK_START)
+        .args(options)
+        .args(["-Xmx256m", "-Xshare:dump", "-XX:+AOTClassLinking", "-cp"])
+        .arg(directory.join("*"));
     dump.arg(format!("-XX:SharedClassListFile={}", list.display()));
     dump.arg(format!("-XX:SharedArchiveFile={}", built.display()));
     if dump.output().expect("java starts").status.success() {

@@ -25,8 +25,8 @@ pub fn environment() -> [(&'static str, OsString); 7] {
         ("CARGO_TARGET_DIR", target().join("projects").into()),
         (LONG_DEADLINE, "1".into()),
         (SHARED_CODE_CACHE, target().join("compiled").into()),
-        // Full optimisation would only make the tests slower.
-        ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1".into()),
+        // Optimisation would only make the tests slower.
+        ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0".into()),
         ("CARGO_PROFILE_RELEASE_LTO", "off".into()),
     ]
 }

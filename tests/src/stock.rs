@@ -48,13 +48,12 @@ pub enum Client {
     Python,
     /// The Go client.
     Go,
-    /// The Rust crate `pulsar`.
+    /// The Rust crate `pulsar`, which only the modules named `full` may use.
     Rust,
 }
 
-/// The clients of the compatibility table. `make pulsar-clients` installs them.
-pub const CLIENTS: [Client; 5] =
-    [Client::Java("4.2.4"), Client::Java("2.10.6"), Client::Python, Client::Go, Client::Rust];
+/// The clients that `make pulsar-clients` installs.
+pub const CLIENTS: [Client; 4] = [Client::Java("4.2.4"), Client::Java("2.10.6"), Client::Python, Client::Go];
 
 impl Client {
     /// Returns the client's display name and version.
@@ -97,7 +96,11 @@ impl Client {
                 command
             }
             Self::Go => Command::new(built("go-newest")),
-            Self::Rust => Command::new(built("rust")),
+            Self::Rust => {
+                let driver = crate::target().join("pulsar/rust");
+                crate::require(&driver, "rust-client");
+                Command::new(driver)
+            }
         };
         login.apply(command.arg(service_url));
         Session { script: Script::spawn(&self.title(), command) }

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 /// one-minute topic discovery interval.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(150);
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval between two checks grows to an eighth of the wait, because many start a process or ask a broker.
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Polls `check` until it succeeds and returns its value.
 ///
@@ -27,10 +29,12 @@ pub fn until<T, E: Display>(description: &str, check: impl FnMut() -> Result<T, 
 /// # Errors
 /// Returns the last error on a timeout.
 pub fn within<T, E>(timeout: Duration, mut check: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-    let deadline = Instant::now() + timeout;
+    let started = Instant::now();
     loop {
         match check() {
-            Err(_not_yet) if Instant::now() < deadline => thread::park_timeout(POLL_INTERVAL),
+            Err(_not_yet) if started.elapsed() < timeout => {
+                thread::park_timeout((started.elapsed() / 8).clamp(MIN_INTERVAL, MAX_INTERVAL));
+            }
             result => return result,
         }
     }

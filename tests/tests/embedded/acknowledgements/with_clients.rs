@@ -108,9 +108,13 @@ fn check_masked_batch_index_acks(topic: &Topic<'_>, client: &mut Session) {
 
 #[test]
 fn repeated_ack_loses_no_message_with_stock_clients() {
+    check_repeated_acks(&CLIENTS);
+}
+
+fn check_repeated_acks(clients: &[Client]) {
     let weir = start();
     thread::scope(|scope| {
-        for kind in CLIENTS {
+        for &kind in clients {
             let weir = &weir;
             let run = move || {
                 let mut client = kind.start(&weir.service_url());
@@ -125,4 +129,13 @@ fn repeated_ack_loses_no_message_with_stock_clients() {
             thread::Builder::new().name(kind.title()).spawn_scoped(scope, run).unwrap();
         }
     });
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn repeated_ack_loses_no_message_with_the_rust_client() {
+        check_repeated_acks(&[Client::Rust]);
+    }
 }

@@ -1,28 +1,25 @@
 //! The Avro helper of the Rust SDK.
 
-use std::process::Command;
-
 use serde_json::{Value, json};
 use weir_tests::weir::Home;
-use weir_tests::{http, stock};
+use weir_tests::{http, require, stock, target};
 
 use crate::extensions::cel::with_clients::{check_avro, run};
 
 #[test]
-fn rust_component_decodes_avro_across_a_schema_change() {
+fn rust_library_decodes_avro_across_a_schema_change() {
+    check("avro.so", "avro-library");
+}
+
+/// Runs the filter in the `file` that the target `make` builds.
+fn check(file: &str, make: &str) {
     const CLASS: &str = "demo.LargeOrders";
-    let target = weir_tests::target().join("guest-avro");
-    let built = Command::new("cargo")
-        .args(["build", "--locked", "--target", "wasm32-wasip2", "--target-dir"])
-        .arg(&target)
-        .current_dir(weir_tests::workspace().join("tests/sdk/avro"))
-        .output()
-        .unwrap();
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    let weir = Home::new().start();
-    let _ = weir
-        .register(CLASS, &std::fs::read(target.join("wasm32-wasip2/debug/guest_avro.wasm")).unwrap())
-        .ok();
+    let (home, built) = (Home::new(), target().join("guests").join(file));
+    require(&built, make);
+    let artifact = std::fs::read(built).unwrap();
+    home.install_plugin(file, &artifact);
+    let weir = home.start();
+    weir.wait_until_active(CLASS, &artifact);
     // The first producer's schema equals this one, so the component gets the comment.
     let definition = r#"/** Licence. **/ {"type": "record", "name": "Schemas.Number", // The Java class.
         "fields": [{"name": "amount", "type": "int"}]}"#;
@@ -36,7 +33,16 @@ fn rust_component_decodes_avro_across_a_schema_change() {
         client.request(line).unwrap();
     }
     let logs = run(&weir, &["extension", "logs", CLASS]);
-    for expected in ["version Some(0)", "version Some(1)", "schema type is JSON (at src/lib.rs:"] {
+    for expected in
+        ["version Some(0)", "version Some(1)", "schema type is JSON (at tests/sdk/avro/src/lib.rs:"]
+    {
         assert!(logs.contains(expected), "{logs}");
+    }
+}
+
+mod full {
+    #[test]
+    fn rust_component_decodes_avro_across_a_schema_change() {
+        super::check("avro.wasm", "avro-component");
     }
 }

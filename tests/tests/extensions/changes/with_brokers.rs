@@ -11,13 +11,8 @@ fn run_with_cluster(scenarios: &str, size: &str) {
 }
 
 #[test]
-fn gateways_mix_no_states_when_killed() {
-    run_with_cluster("gateway-kill", "--length=1");
-}
-
-#[test]
-fn gateways_mix_no_states_when_raced_restarted_or_redelivering() {
-    run_with_cluster("gateway-(?!kill|trials)", "--length=1");
+fn gateways_mix_no_states_when_killed_raced_or_restarted() {
+    run_with_cluster("gateway-(kill|race|roll)", "--length=1");
 }
 
 mod full {

@@ -15,5 +15,5 @@ pub(crate) fn run(arguments: &[&str]) {
 
 #[test]
 fn every_route_gives_the_old_outcome_or_the_previewed_one() {
-    run(&["--only", "embedded", "--length=1"]);
+    run(&["--only", "embedded-(?!apply|follow)", "--length=1"]);
 }

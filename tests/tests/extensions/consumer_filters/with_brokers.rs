@@ -43,10 +43,14 @@ fn assert_refused(client: &mut Driver, topic: &str, options: &str, reason: &str)
 
 #[test]
 fn every_client_narrows_the_binding_with_each_form() {
+    check_each_form("own-filter", &CLIENTS);
+}
+
+fn check_each_form(name: &str, clients: &[Client]) {
     let late = artifacts::read("late-flights", Form::Component);
-    for server in Server::both("own-filter", "all") {
+    for server in Server::both(name, "all") {
         let _ = server.weir.register(LATE, &late).ok();
-        for kind in CLIENTS {
+        for &kind in clients {
             let mut client = server.client(kind);
             let topic = server.topic(&client.name);
             let binding = json!({ "topic": topic, "subscription": "bound", "filters": [LATE] });
@@ -290,4 +294,13 @@ fn gateway_without_the_admin_api_rejects_nothing_and_resumes() {
     client.expect_paused("s", &topic);
     let _weir = restart(weir, cluster.brokers[0].admin);
     client.consume("s", &["eu4"]);
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn rust_client_narrows_the_binding_with_each_form() {
+        check_each_form("own-rust-filter", &[Client::Rust]);
+    }
 }

@@ -61,7 +61,8 @@ fn build_from_clone(name: &str, language: &str, kind: &str) -> Project {
     shell("git init -q; git add .; git clean -qfdx");
     // Only a Rust project commits its SDK, so that Cargo works at once.
     assert_eq!(project.path(".weir").exists(), language == "rust");
-    if language == "rust" {
+    // The other Rust templates are examples of this crate, whose unit tests need no second build of the SDK.
+    if (language, kind) == ("rust", "filter") {
         succeeded(&project.unit_test());
     }
 

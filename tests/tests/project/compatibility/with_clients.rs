@@ -23,6 +23,9 @@ const REGION: &str = "demo.Region";
 /// Maximum message size, kept small so that chunked messages are small too. The test cluster has the same.
 const MAX_MESSAGE_SIZE: usize = 64 << 10;
 
+/// The clients of the page's tables.
+pub(crate) const LISTED: [Client; 5] = [CLIENTS[0], CLIENTS[1], CLIENTS[2], CLIENTS[3], Client::Rust];
+
 /// One client's outcome for each feature, or `None` if it was not run.
 type Column = Vec<Option<Outcome>>;
 
@@ -59,8 +62,9 @@ fn column(client: Client, server: Server) -> Column {
     let url = format!("pulsar://{}", server.addresses.pulsar);
     let session = client.start(&url);
     let name: String = client.title().chars().filter(char::is_ascii_alphanumeric).collect();
-    // A cluster that is kept running serves several test processes.
-    let namespace = format!("public/{}-{}", name.to_lowercase(), std::process::id());
+    // A cluster serves several tests, and several test processes if it is kept running.
+    let port = server.addresses.pulsar.port();
+    let namespace = format!("public/{}-{}-{port}", name.to_lowercase(), std::process::id());
     let mut test = TestClient { client: session, server, namespace, topic: String::new() };
     let _ = test.call("PUT", &format!("/admin/v2/namespaces/{}", test.namespace), &Value::Null).ok();
     let outcomes = FEATURES.iter().enumerate().map(|(n, (name, feature))| {
@@ -74,13 +78,13 @@ fn column(client: Client, server: Server) -> Column {
     outcomes.collect()
 }
 
-/// Tests all clients concurrently and returns one column per client.
-pub(crate) fn columns(server: Server) -> Vec<Column> {
-    let columns = thread::scope(|scope| {
-        let running = CLIENTS.map(|client| scope.spawn(move || column(client, server)));
-        running.map(|column| column.join().expect("the client thread succeeds"))
-    });
-    columns.into_iter().collect()
+/// Tests the clients concurrently and returns one column per client. They are the first of [`LISTED`].
+pub(crate) fn columns(clients: &[Client], server: Server) -> Vec<Column> {
+    thread::scope(|scope| {
+        let running =
+            Vec::from_iter(clients.iter().map(|&client| scope.spawn(move || column(client, server))));
+        running.into_iter().map(|column| column.join().expect("the client thread succeeds")).collect()
+    })
 }
 
 /// Checks that every feature that works with the first Java client of the table also works with the newest one.
@@ -99,7 +103,7 @@ pub(crate) fn check_newest_java_client(server: Server) {
 /// Returns a label and the failure for each cell that did not succeed.
 fn exceptions(columns: &[Column]) -> Vec<(String, &FeatureFailure)> {
     let mut lines = Vec::new();
-    for (client, column) in CLIENTS.iter().zip(columns) {
+    for (client, column) in LISTED.iter().zip(columns) {
         for ((feature, _), outcome) in FEATURES.iter().zip(column) {
             if let Some(Err(failure)) = outcome {
                 lines.push((label(*client, feature), failure));
@@ -119,22 +123,23 @@ pub(crate) fn start(home: Home) -> Weir {
     weir
 }
 
-#[test]
-fn compatibility_page_matches_stock_clients_on_the_embedded_broker() {
-    if let Some(addresses) = reference::broker() {
-        let columns = columns(Server { addresses, cluster: None });
-        let lines = exceptions(&columns).into_iter().filter(|(_, failure)| !matches!(failure, Unsupported));
-        let recorded = workspace().join("tests/pulsar/broker/clients.txt");
-        fs::write(recorded, lines.map(|(line, _)| line + "\n").collect::<String>()).unwrap();
-        return;
-    }
-    let weir = start(Home::new().set(&format!("limits.max-message-size={MAX_MESSAGE_SIZE}")));
-    let columns = columns(Server::of(&weir, None));
-    page::check(&Section::Embedded, &columns);
-}
-
 mod full {
     use super::*;
+
+    #[test]
+    fn compatibility_page_matches_stock_clients_on_the_embedded_broker() {
+        if let Some(addresses) = reference::broker() {
+            let columns = columns(&LISTED, Server { addresses, cluster: None });
+            let lines =
+                exceptions(&columns).into_iter().filter(|(_, failure)| !matches!(failure, Unsupported));
+            let recorded = workspace().join("tests/pulsar/broker/clients.txt");
+            fs::write(recorded, lines.map(|(line, _)| line + "\n").collect::<String>()).unwrap();
+            return;
+        }
+        let weir = start(Home::new().set(&format!("limits.max-message-size={MAX_MESSAGE_SIZE}")));
+        let columns = columns(&LISTED, Server::of(&weir, None));
+        page::check(&Section::Embedded, &columns);
+    }
 
     #[test]
     fn newest_java_client_works_on_the_embedded_broker() {

@@ -1,5 +1,7 @@
 //! A gateway in Pulsar Proxy's place: the relay of the admin API, and external listeners.
 
+use std::net::TcpListener;
+
 use serde_json::{Value, json};
 use weir_tests::proxies::Proxy;
 use weir_tests::pulsar_cluster::{self, PulsarCluster, TOKEN_KEY, sign, topic_path};
@@ -9,6 +11,7 @@ use weir_tests::standalone::Standalone;
 use weir_tests::stock::{Client, DriverError};
 use weir_tests::{http, wait};
 
+use crate::cli::gateway_check::with_brokers::pulsar::check_other_cluster_and_unreachable_listener;
 use crate::driver::Driver;
 use crate::extensions::instances::{run, wait_for_readiness};
 
@@ -111,14 +114,20 @@ fn python_consumers_share_a_filter_that_nobody_inherits() {
 }
 
 #[test]
-fn gateway_uses_an_external_listener_and_refuses_a_pulsar_proxy() {
+fn gateway_uses_an_external_listener_and_refuses_a_silent_one_another_cluster_and_a_pulsar_proxy() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = listener.local_addr().unwrap();
     let [internal, external] = [(); 2].map(|()| weir_tests::ports::free());
     let broker = Standalone::start(&[
         &format!("brokerServicePort={}", internal.port()),
-        &format!("advertisedListeners=internal:pulsar://{internal},external:pulsar://{external}"),
+        &format!(
+            "advertisedListeners=internal:pulsar://{internal},external:pulsar://{external},silent:pulsar://{silent}"
+        ),
         &format!("bindAddresses=external:pulsar://{external}"),
         "internalListenerName=internal",
     ]);
+    check_other_cluster_and_unreachable_listener(&broker, internal, silent);
+
     let outside = BrokerAddresses { pulsar: external, admin: broker.admin };
     let home = pulsar_cluster::gateway(outside, &[outside]).set("gateway.pulsar-listener-name=external");
     let weir = home.set("broker.quarantine-after=1").start();

@@ -40,15 +40,15 @@ fn a_replaced_schema_and_a_cleared_backlog_are_followed() {
     run("gateway_stale.py", &[]);
 }
 
-/// The guide's test has the other routes.
+/// The model and the guide make other mistakes, and `full` has every route.
 #[test]
 fn printed_commands_recover_from_wrong_changes() {
-    run("gateway_recovery.py", &["--routes", "override", "register-configured", "apply-without-redaction"]);
+    run("gateway_recovery.py", &["--routes", "override", "apply-without-redaction"]);
 }
 
 #[test]
-fn recovery_returns_each_missed_message_once_in_both_modes() {
-    run("gateway_recovery.py", &["--model"]);
+fn recovery_returns_each_missed_message_once() {
+    run("gateway_recovery.py", &["--model", "--gateway-only"]);
 }
 
 #[test]
@@ -60,7 +60,7 @@ mod full {
     use super::*;
 
     #[test]
-    fn recovery_holds_with_more_seeds_and_messages() {
+    fn recovery_holds_in_both_modes_with_more_seeds_and_messages() {
         run("gateway_recovery.py", &["--seeds", "4", "--scale", "10"]);
         run("gateway_recovery.py", &["--model", "--seeds", "8", "--scale", "10"]);
     }

@@ -97,37 +97,6 @@ fn check_replacement(cluster: &Cluster, server: &impl NameServer, topic: &str) -
     second
 }
 
-#[test]
-fn consumer_receives_the_same_from_rocketmqs_filter_server_and_from_weir() {
-    let mut cluster = Cluster::start("4.2.0");
-    cluster.start_filter_server();
-    for topic in ["Before", "After"] {
-        send(&cluster, topic, PROBE);
-    }
-    until("RocketMQ's filter server in the route", || {
-        cluster.force_registration();
-        let route = Remoting::connect(cluster.name_server()).request(105, &json!({ "topic": "Before" }), b"");
-        let route = String::from_utf8_lossy(&route.body).into_owned();
-        if route.contains("\"filterServerTable\":{\"") { Ok(()) } else { Err(route) }
-    });
-    check_replacement(&cluster, &cluster, "Before");
-
-    let state = tempfile::tempdir().unwrap();
-    let sharing = || gateway_to(&cluster).set(&setting("gateway.state", state.path()));
-    let weir = compiling(sharing()).start();
-    let second = check_replacement(&cluster, &weir, "After");
-    assert_eq!(builds(&weir), 2);
-
-    // Another instance, which has no compiler, uses the stored component.
-    drop(weir);
-    let weir = sharing().start();
-    let second = source(weir.home().directory(), "second", &second);
-    let consumer = consume(&weir, "4.2.0", &["After", "billing", "CLASS", "shop.Orders", &second, "quick"]);
-    send(&cluster, "After", ("order", "eu-west", r#"{"total": 51}"#));
-    while receive(&consumer).body != r#"{"total": 51}"# {}
-    assert!(!weir.log().iter().any(|line| line.contains("upload rejected")));
-}
-
 /// Returns whether a log file under this directory contains the text.
 fn is_logged(directory: &Path, text: &str) -> bool {
     let mut files = fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path());
@@ -189,4 +158,41 @@ fn upload(weir: &Weir, group: &str, source: &str) -> Response {
     let fields =
         json!({ "consumerGroup": group, "topic": "T", "className": "shop.ByGroup", "classCRC": "0" });
     Remoting::connect(weir.name_server()).request(REGISTER_CLASS, &fields, source.as_bytes())
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn consumer_receives_the_same_from_rocketmqs_filter_server_and_from_weir() {
+        let mut cluster = Cluster::start("4.2.0");
+        cluster.start_filter_server();
+        for topic in ["Before", "After"] {
+            send(&cluster, topic, PROBE);
+        }
+        until("RocketMQ's filter server in the route", || {
+            cluster.force_registration();
+            let route =
+                Remoting::connect(cluster.name_server()).request(105, &json!({ "topic": "Before" }), b"");
+            let route = String::from_utf8_lossy(&route.body).into_owned();
+            if route.contains("\"filterServerTable\":{\"") { Ok(()) } else { Err(route) }
+        });
+        check_replacement(&cluster, &cluster, "Before");
+
+        let state = tempfile::tempdir().unwrap();
+        let sharing = || gateway_to(&cluster).set(&setting("gateway.state", state.path()));
+        let weir = compiling(sharing()).start();
+        let second = check_replacement(&cluster, &weir, "After");
+        assert_eq!(builds(&weir), 2);
+
+        // Another instance, which has no compiler, uses the stored component.
+        drop(weir);
+        let weir = sharing().start();
+        let second = source(weir.home().directory(), "second", &second);
+        let consumer =
+            consume(&weir, "4.2.0", &["After", "billing", "CLASS", "shop.Orders", &second, "quick"]);
+        send(&cluster, "After", ("order", "eu-west", r#"{"total": 51}"#));
+        while receive(&consumer).body != r#"{"total": 51}"# {}
+        assert!(!weir.log().iter().any(|line| line.contains("upload rejected")));
+    }
 }

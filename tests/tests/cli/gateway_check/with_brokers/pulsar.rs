@@ -1,6 +1,6 @@
 //! Pulsar. The shared cluster treats a connection without a token as a superuser.
 
-use std::net::TcpListener;
+use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 use weir_tests::pulsar_cluster::{self, PulsarCluster, TOKEN_KEY, sign};
@@ -136,20 +136,18 @@ fn configuration_that_serves_no_consumer_fails_the_check_and_is_not_ready() {
     wait_for_readiness(&trusting(&issuer.url).try_listen().unwrap(), READY);
 }
 
-#[test]
-fn other_cluster_and_unreachable_listener_are_found() {
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (inside, outside) = (weir_tests::ports::free(), silent.local_addr().unwrap());
-    let other = Standalone::start(&[
-        &format!("brokerServicePort={}", inside.port()),
-        &format!("advertisedListeners=inside:pulsar://{inside},outside:pulsar://{outside}"),
-        "internalListenerName=inside",
-    ]);
+/// `other` is not part of the shared cluster. It has the internal listener `inside`, and advertises `outside` as the listener
+/// `silent`, where nothing answers.
+pub(crate) fn check_other_cluster_and_unreachable_listener(
+    other: &Standalone,
+    inside: SocketAddr,
+    outside: SocketAddr,
+) {
     let listeners = [inside, outside].map(|pulsar| BrokerAddresses { pulsar, admin: other.admin });
     let home = pulsar_cluster::gateway(listeners[0], &listeners).set("gateway.pulsar-verifies-tokens=true");
     Report::of(&home).has("error", "pulsar.settings", "claim any role");
     assert_unusable(
-        home.set("gateway.pulsar-listener-name=outside"),
+        home.set("gateway.pulsar-listener-name=silent"),
         "pulsar.address",
         &format!("advertised address {outside}"),
     );

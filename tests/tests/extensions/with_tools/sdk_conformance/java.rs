@@ -63,65 +63,25 @@ fn stand_ins_agree_with_the_real_jars() {
     succeeded(&command.args(["2", "31"]).current_dir(workspace()).output().unwrap());
 }
 
-#[test]
-fn entry_filter_sees_replication_and_delay_and_uses_the_libraries_of_the_broker_and_a_sibling() {
-    let project = Project::guest_sources("java", "provided");
-    let top = "<project><modelVersion>4.0.0</modelVersion><groupId>shop</groupId><artifactId>top</artifactId>
-        <version>1</version><packaging>pom</packaging>
-        <modules><module>sdk-provided</module><module>sdk-provided/rules</module></modules></project>";
-    fs::write(project.path("../pom.xml"), top).unwrap();
-    let built = project.weir(&["build", "--no-samples", "--strict"]);
-    succeeded(&built);
-    let progress = String::from_utf8_lossy(&built.stderr);
-    let replaced = Vec::from_iter(progress.lines().filter(|line| line.contains("Replacing")));
-    let advice = "fastjson-1.2.83.jar with a stand-in that behaves like fastjson 1.2.29";
-    assert!(matches!(replaced[..], [line] if line.contains(advice)), "{progress}");
-    // The project's version converts "1.0", on which the stand-in would throw. Both throw on "many".
-    let case = |pass, expect| json!({ "properties": { "z": json!({ "pass": pass }).to_string() }, "expect": expect });
-    run(&project, &[case("1.0", "fail"), case("many", "reject")], &json!({}));
-
-    let weir = Home::new().start();
-    succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
-    weir.bind("t", "s", "my.MyFilter", &json!({}), "pause");
-    let consumer = python::start("consume.py", &[&weir.service_url(), "t", "s", "--count", "3"]);
-    assert_eq!(consumer.json()["subscribed"], true);
-    // Only a broker's replicator sets this field.
-    let mut replicator = Connection::open(weir.pulsar);
-    let _ = replicator.producer("persistent://public/default/t", 1, 1);
-    let property = |name, value| Fields::new().bytes(1, name).bytes(2, value).done();
-    let asking = Fields::new().bytes(4, property("z", r#"{"pass": true}"#)).bytes(4, property("a", ""));
-    let added = [
-        ("east", Fields::new().bytes(5, "east")),
-        ("west", Fields::new().bytes(5, "west")),
-        ("asks", asking),
-    ];
-    for (sequence, (payload, fields)) in (0..).zip(added) {
-        let metadata = Fields::new().bytes(1, "p").int(2, sequence).int(3, 1).and(fields);
-        let _ = replicator.publish(1, sequence, &entry_of(metadata, payload.as_bytes()));
-    }
-    let mut producer = python::start("produce.py", &[&weir.service_url(), "t"]);
-    producer.send(r#"{"payload": "batched"}"#);
-    producer.send(r#"{"flush": true}"#);
-    producer.send(r#"{"payload": "delayed", "after": 1}"#);
-    assert_eq!(producer.rest().len(), 2);
-    assert_eq!([(); 3].map(|()| consumer.json()["payload"].clone()), ["west", "asks", "delayed"]);
-
-    let tried =
-        weir.command(&["try", &project.artifact("wasm"), "--topic", "t", "--deadline", "10s", "-o", "json"]);
-    let verdicts =
-        Vec::from_iter(succeeded(&tried).lines().map(|it| it.parse::<Value>().unwrap()["verdict"].clone()));
-    assert_eq!(verdicts, ["reject", "accept", "accept", "reject", "accept"]);
-}
+/// The uploads that are written for earlier versions.
+const OLDER_UPLOADS: [&str; 2] = ["Older.java", "Oldest.java"];
 
 #[test]
 fn uploaded_source_behaves_as_specified_or_is_refused() {
+    check_uploads("uploads", |file| !OLDER_UPLOADS.contains(&file));
+}
+
+fn check_uploads(name: &str, is_wanted: impl Fn(&str) -> bool) {
     let directory = workspace().join("tests/sdk/java/uploads");
     let read = |file: &str| fs::read_to_string(directory.join(file)).unwrap();
     let compiler = Compiler::open(java::compiler()).unwrap();
-    let project = Project::new("uploads", "java", "filter");
+    let project = Project::new(name, "java", "filter");
     fs::create_dir(project.path("dist")).unwrap();
     for case in serde_json::from_str::<Vec<Value>>(&read("cases.json")).unwrap() {
         let file = case["file"].as_str().unwrap();
+        if !is_wanted(file) {
+            continue;
+        }
         match (compiler.compile_upload(case["class"].as_str().unwrap(), &read(file)), case["error"].as_str())
         {
             (Err(UploadError::Invalid(message)), Some(error)) => {
@@ -143,6 +103,71 @@ fn uploaded_source_behaves_as_specified_or_is_refused() {
 
 mod full {
     use super::*;
+
+    #[test]
+    fn entry_filter_sees_replication_and_delay_and_uses_the_libraries_of_the_broker_and_a_sibling() {
+        let project = Project::guest_sources("java", "provided");
+        let top =
+            "<project><modelVersion>4.0.0</modelVersion><groupId>shop</groupId><artifactId>top</artifactId>
+            <version>1</version><packaging>pom</packaging>
+            <modules><module>sdk-provided</module><module>sdk-provided/rules</module></modules></project>";
+        fs::write(project.path("../pom.xml"), top).unwrap();
+        let built = project.weir(&["build", "--no-samples", "--strict"]);
+        succeeded(&built);
+        let progress = String::from_utf8_lossy(&built.stderr);
+        let replaced = Vec::from_iter(progress.lines().filter(|line| line.contains("Replacing")));
+        let advice = "fastjson-1.2.83.jar with a stand-in that behaves like fastjson 1.2.29";
+        assert!(matches!(replaced[..], [line] if line.contains(advice)), "{progress}");
+        // The project's version converts "1.0", on which the stand-in would throw. Both throw on "many".
+        let case = |pass, expect| json!({ "properties": { "z": json!({ "pass": pass }).to_string() }, "expect": expect });
+        run(&project, &[case("1.0", "fail"), case("many", "reject")], &json!({}));
+
+        let weir = Home::new().start();
+        succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
+        weir.bind("t", "s", "my.MyFilter", &json!({}), "pause");
+        let consumer = python::start("consume.py", &[&weir.service_url(), "t", "s", "--count", "3"]);
+        assert_eq!(consumer.json()["subscribed"], true);
+        // Only a broker's replicator sets this field.
+        let mut replicator = Connection::open(weir.pulsar);
+        let _ = replicator.producer("persistent://public/default/t", 1, 1);
+        let property = |name, value| Fields::new().bytes(1, name).bytes(2, value).done();
+        let asking = Fields::new().bytes(4, property("z", r#"{"pass": true}"#)).bytes(4, property("a", ""));
+        let added = [
+            ("east", Fields::new().bytes(5, "east")),
+            ("west", Fields::new().bytes(5, "west")),
+            ("asks", asking),
+        ];
+        for (sequence, (payload, fields)) in (0..).zip(added) {
+            let metadata = Fields::new().bytes(1, "p").int(2, sequence).int(3, 1).and(fields);
+            let _ = replicator.publish(1, sequence, &entry_of(metadata, payload.as_bytes()));
+        }
+        let mut producer = python::start("produce.py", &[&weir.service_url(), "t"]);
+        producer.send(r#"{"payload": "batched"}"#);
+        producer.send(r#"{"flush": true}"#);
+        producer.send(r#"{"payload": "delayed", "after": 1}"#);
+        assert_eq!(producer.rest().len(), 2);
+        assert_eq!([(); 3].map(|()| consumer.json()["payload"].clone()), ["west", "asks", "delayed"]);
+
+        let tried = weir.command(&[
+            "try",
+            &project.artifact("wasm"),
+            "--topic",
+            "t",
+            "--deadline",
+            "10s",
+            "-o",
+            "json",
+        ]);
+        let verdicts = Vec::from_iter(
+            succeeded(&tried).lines().map(|it| it.parse::<Value>().unwrap()["verdict"].clone()),
+        );
+        assert_eq!(verdicts, ["reject", "accept", "accept", "reject", "accept"]);
+    }
+
+    #[test]
+    fn uploaded_source_for_earlier_versions_behaves_as_specified() {
+        check_uploads("older-uploads", |file| OLDER_UPLOADS.contains(&file));
+    }
 
     #[test]
     fn body_that_is_read_in_place_agrees_with_fastjson_on_a_jvm_or_fails() {

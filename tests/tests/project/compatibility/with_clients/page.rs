@@ -4,18 +4,17 @@ use std::fs;
 use std::path::PathBuf;
 
 use parking_lot::Mutex;
-use weir_tests::stock::{CLIENTS, Client};
 use weir_tests::{golden_files, workspace};
 
 use super::features::FEATURES;
 use super::features::FeatureFailure::{Error, Unresponsive, Unsupported, WrongResult};
-use super::{Column, exceptions, fails_with_pulsar};
+use super::{Column, LISTED, exceptions, fails_with_pulsar};
 
 const INTRODUCTION: &str = "\
 # Client compatibility
 
 The tables show which features work with each unmodified Pulsar client, [through the gateway](#gateway) and on the
-[embedded broker](#embedded-broker). `make test-all` runs them over real connections and fails if this page differs.
+[embedded broker](#embedded-broker). `make test-full` runs them over real connections and fails if this page differs.
 `make compatibility` regenerates the page. See also [Embedded broker](embedded-broker.md) and
 [Guarantees](guarantees.md).
 
@@ -80,16 +79,35 @@ pub(crate) fn check(section: &Section, columns: &[Column]) {
         Section::Gateway => format!("{INTRODUCTION}{}{EMBEDDED_HEADING}{embedded}", table(columns)),
         Section::Embedded => format!("{gateway}{EMBEDDED_HEADING}{}", table(columns)),
     };
-    let failures: String =
-        exceptions(columns).iter().map(|(line, failure)| format!("{line}: {failure}\n")).collect();
-    golden_files::check(&path(), &page, "compatibility", &failures);
+    golden_files::check(&path(), &page, "compatibility", &failures(columns));
+}
+
+/// Compares the page up to the end of the gateway's table with the results of its first clients.
+pub(crate) fn check_first_gateway_columns(columns: &[Column]) {
+    let stored = fs::read_to_string(path()).unwrap();
+    let rest =
+        stored.strip_prefix(INTRODUCTION).expect("the introduction is current; run `make compatibility`");
+    let mut rows = rest.lines();
+    for found in table(columns).lines() {
+        let row = rows.next().unwrap_or_default();
+        assert!(
+            row.starts_with(found),
+            "the page has {row}\nbut the clients show {found}\n{}",
+            failures(columns)
+        );
+    }
+}
+
+fn failures(columns: &[Column]) -> String {
+    exceptions(columns).iter().map(|(line, failure)| format!("{line}: {failure}\n")).collect()
 }
 
 fn table(columns: &[Column]) -> String {
-    let titles = CLIENTS.map(Client::title).join(" | ");
-    let mut table = format!("| Feature | {titles} |\n| ---{} |\n", " | ---".repeat(CLIENTS.len()));
+    let clients = &LISTED[..columns.len()];
+    let titles = Vec::from_iter(clients.iter().map(|client| client.title())).join(" | ");
+    let mut table = format!("| Feature | {titles} |\n| ---{} |\n", " | ---".repeat(clients.len()));
     for (row, (feature, _)) in FEATURES.iter().enumerate() {
-        let cells = CLIENTS.iter().zip(columns).map(|(client, column)| match &column[row] {
+        let cells = clients.iter().zip(columns).map(|(client, column)| match &column[row] {
             Some(Ok(())) => "yes",
             Some(Err(Unsupported)) => "–",
             _ if fails_with_pulsar(*client, feature) => "no*",

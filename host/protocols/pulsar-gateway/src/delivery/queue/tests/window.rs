@@ -47,7 +47,8 @@ impl Scan {
     /// Runs a client that takes every message at once. Returns the most permits that the broker has had.
     fn run_fast(&mut self, accepted: usize, receiver_queue: u32) -> i64 {
         let mut largest = 0;
-        for _ in 0..1500 {
+        // With a tenth accepted, the client grants permits halfway.
+        for _ in 0..10 * receiver_queue / u32::from(self.batch) {
             assert!(self.step(accepted));
             largest = largest.max(self.broker_permits + i64::from(self.batch));
             if self.delivered >= receiver_queue / 2 {
