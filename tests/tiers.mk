@@ -82,18 +82,18 @@ test-other-tiers: for-tools
 
 # --- everything ---------------------------------------------------------------------------------------
 
-# The other tiers' dependencies are installed while `make test` compiles, and `lint` leaves a core free for `clippy`. No
-# linter runs beside the tests, because weir compiles components at a low priority.
-ALL_STEPS := fmt test+try-install for-tools deny clippy+lint test-plugins test-other-tiers test-state-on-s3
+# The installations and the linters use one core each, so they run while `make test` compiles.
+ALL_STEPS := fmt test+install-and-lint for-tools deny clippy test-plugins test-other-tiers test-state-on-s3
 
 .PHONY: test-all
 test-all: programs-tools ## run the linters and all tiers, then list the failures and the slowest tests
 	+@tests/steps $(ALL_STEPS)
 
-# Whatever fails here is tried again by `for-tools`.
-.PHONY: try-install
-try-install:
+# An installation that fails here is tried again by `for-tools`.
+.PHONY: install-and-lint
+install-and-lint:
 	-$(MAKE) --keep-going $(installs_tools)
+	$(MAKE) --keep-going lint
 
 FULL_PARTS := doc full-repetitions full-models full-pulsar-versions full-rocketmq full-faults full-embed full-chart full-arm64
 

@@ -40,6 +40,9 @@ def select(arguments, turn, scenario):
         pairs = sample(scenario.clients, turn) if scenario.is_short else []
     routes = ["gateway", "embedded"] if scenario.runs_embedded else ["gateway"]
     cases = dict.fromkeys((*pair, route) for pair in pairs for route in routes)
+    if not arguments.full and not arguments.only:
+        # Each client and filter of the sample takes its turn on the embedded broker.
+        cases = [case for case in cases if case[2] == "gateway" or case[:2] == pairs[turn % len(pairs)]]
 
     def is_wanted(name):
         return re.search(arguments.only, name) and not any(re.search(skipped, name) for skipped in arguments.skip)

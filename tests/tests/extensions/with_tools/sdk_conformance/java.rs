@@ -63,12 +63,12 @@ fn stand_ins_agree_with_the_real_jars() {
     succeeded(&command.args(["2", "31"]).current_dir(workspace()).output().unwrap());
 }
 
-/// The uploads that are written for earlier versions.
-const OLDER_UPLOADS: [&str; 2] = ["Older.java", "Oldest.java"];
+/// The uploads that are written for earlier versions of RocketMQ, or for another interface.
+const OTHER_UPLOADS: [&str; 4] = ["Older.java", "Oldest.java", "Entries.java", "Configured.java"];
 
 #[test]
 fn uploaded_source_behaves_as_specified_or_is_refused() {
-    check_uploads("uploads", |file| !OLDER_UPLOADS.contains(&file));
+    check_uploads("uploads", |file| !OTHER_UPLOADS.contains(&file));
 }
 
 fn check_uploads(name: &str, is_wanted: impl Fn(&str) -> bool) {
@@ -165,8 +165,8 @@ mod full {
     }
 
     #[test]
-    fn uploaded_source_for_earlier_versions_behaves_as_specified() {
-        check_uploads("older-uploads", |file| OLDER_UPLOADS.contains(&file));
+    fn uploaded_source_for_other_interfaces_behaves_as_specified() {
+        check_uploads("other-uploads", |file| OTHER_UPLOADS.contains(&file));
     }
 
     #[test]
