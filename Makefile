@@ -185,7 +185,7 @@ fmt:
 	cargo fmt --all --check
 	cargo fmt --manifest-path tests/pulsar/rust/Cargo.toml --check
 
-CLIPPY := cargo clippy --locked --workspace --features weir-state/with-tools
+CLIPPY := cargo clippy --locked --workspace
 
 # In CI, every compilation runs clippy, so it is enough to build everything and to look for warnings.
 .PHONY: clippy
@@ -193,7 +193,7 @@ clippy:
 ifeq ($(notdir $(RUSTC_WORKSPACE_WRAPPER)),rustc-with-clippy)
 	{ \
 		cargo build --locked --keep-going --workspace --exclude guest-avro --lib --examples --bench '*' --test '*' && \
-		$(AVRO_LIBRARY) && $(TEST) --no-run && $(STATE_ON_S3) --no-run && $(PLUGIN_TESTS) --no-run; \
+		$(AVRO_LIBRARY) && $(TEST) --no-run && $(PLUGIN_TESTS) --no-run; \
 	} 2>&1 | awk '!/^ +Executable / { print } /^warning: .* generated [0-9]+ warning/ { warned = 1 } END { exit warned }'
 else
 	$(CLIPPY) --all-targets -- -D warnings

@@ -68,12 +68,10 @@ test-tools: $(if $(FILTER),,test-state-on-s3) ## test with SDK compilers, object
 test-clients test-brokers test-tools: test-%: for-%
 	$(SLACK) $(TIERS) -- $(WITHOUT_FULL) $(patsubst %,--skip %,$(filter-out with_$*::,$(OTHER_TIERS))) $(or $(FILTER),with_$*::)
 
-# The only unit tests that need another program.
-STATE_ON_S3 := $(TEST) $(SHARED_FEATURES) -p weir-state --features weir-state/with-tools --lib
-
+# The only unit tests that need another program. With all crates, Cargo uses the binaries of `make test`.
 .PHONY: test-state-on-s3
 test-state-on-s3: for-tools
-	$(STATE_ON_S3) -- with_tools::
+	$(TIERS) --lib -- --quiet --ignored tests::with_tools::
 
 # One process runs the three tiers, so that they share a Pulsar cluster.
 .PHONY: test-other-tiers
@@ -82,7 +80,7 @@ test-other-tiers: for-tools
 
 # --- everything ---------------------------------------------------------------------------------------
 
-# The installations and the linters use one core each, so they run while `make test` compiles.
+# The installations and the linters use one core each, so they run beside `make test`.
 ALL_STEPS := fmt test+install-and-lint for-tools deny clippy test-plugins test-other-tiers test-state-on-s3
 
 .PHONY: test-all

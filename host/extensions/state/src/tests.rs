@@ -9,7 +9,6 @@ mod peers;
 mod records;
 mod rollbacks;
 mod rollout;
-#[cfg(feature = "with-tools")]
 mod with_tools;
 
 use std::collections::BTreeMap;

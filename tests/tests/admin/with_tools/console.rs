@@ -4,11 +4,15 @@ use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use weir_tests::pulsar_cluster::{PulsarCluster, TOKEN_KEY, sign};
 use weir_tests::security::{SUPERUSER, Secrets};
 use weir_tests::weir::{Home, Weir};
 use weir_tests::{python, require, target, workspace};
+
+/// A browser keeps several processors busy, so only one runs at a time.
+static BROWSER: Mutex<()> = Mutex::new(());
 
 fn start(home: Home) -> Weir {
     home.set("broker.withhold-initial-backoff=10ms").set("broker.quarantine-after=2").start()
@@ -20,6 +24,7 @@ fn run(scenario: &str, home: Home, setup: Value) {
 
 fn run_with_input(scenario: &str, home: Home, mut setup: Value, input: Stdio) {
     let python = python::interpreter();
+    let _turn = BROWSER.lock();
     let weir = start(home);
     setup["admin"] = json!(format!("http://{}", weir.admin));
     setup["pulsar"] = json!(weir.service_url());
@@ -29,6 +34,7 @@ fn run_with_input(scenario: &str, home: Home, mut setup: Value, input: Stdio) {
     browse(scenario, &setup, input);
 }
 
+/// The caller holds `BROWSER`.
 fn browse(scenario: &str, setup: &Value, input: Stdio) {
     require(&target().join("tools/console/.ready"), "browser");
     let output = Command::new("node")
@@ -75,6 +81,7 @@ fn an_operator_recovers_on_one_gateway_while_a_consumer_uses_another() {
     let [own, other] =
         [(); 2].map(|()| cluster.gateway().set(&format!("gateway.state={}", state.path().display())));
     let (namespace, python) = (cluster.create_namespace("gateways"), python::interpreter());
+    let _turn = BROWSER.lock();
     let (own, other) = (start(own), start(other));
     let setup = json!({
         "admin": format!("http://{}", own.admin),
@@ -162,6 +169,7 @@ mod full {
 
     #[test]
     fn every_link_of_the_demo_opens() {
+        let _turn = BROWSER.lock();
         let demo = Demo::start();
         browse(
             "demo",

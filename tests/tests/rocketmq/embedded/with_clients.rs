@@ -152,7 +152,11 @@ fn colliding_tags_are_distinguished_and_skipped_once() {
 /// subscription.
 #[test]
 fn rebalance_without_heartbeat_does_not_stop_pulls() {
-    for version in ["4.2.0", "4.9.8", "5.4.0"] {
+    check_rebalance(&["5.4.0"]);
+}
+
+fn check_rebalance(versions: &[&str]) {
+    for &version in versions {
         let weir = Home::new().start();
         produce(&weir, version, "T", "one", &["rare\t0".to_owned()]);
         let mut consumer = consume(&weir, version, &["T", "G", "SQL92", "TAGS = 'rare'", "silent"]);
@@ -206,6 +210,11 @@ fn orderly_consumer_receives_each_queue_in_order() {
 
 mod full {
     use super::*;
+
+    #[test]
+    fn rebalance_without_heartbeat_does_not_stop_older_clients() {
+        check_rebalance(&["4.2.0", "4.9.8"]);
+    }
 
     #[test]
     fn client_4_2_sends_and_receives_with_filters() {

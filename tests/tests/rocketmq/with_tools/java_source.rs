@@ -115,6 +115,7 @@ fn source_is_built_once_and_its_faults_stay_in_its_group() {
     run(&weir, "filter bind --group T@even --all-consumers=false --cel true").unwrap();
     let start = |weir: &Weir, group| consume(weir, "4.9.8", &["T", group, "CLASS", CLASS, &good, "quick"]);
     let [mut even, looping, throwing] = ["even", "looping", "throwing"].map(|group| start(&weir, group));
+    weir.wait_for_log("compiled Java source");
     check_bodies(&receive_all(&even, 5), (0..10).step_by(2));
     for (group, expected) in [("looping", "deadline"), ("throwing", "thrown on purpose")] {
         until("the failure", || {

@@ -35,9 +35,13 @@ pub(crate) fn check_stock_clients(weir: &Weir, secrets: &Secrets) {
     weir.wait_for_log("lacks PUB on topic payments");
 }
 
-#[test]
-fn stock_clients_use_acl_and_tls_with_the_embedded_broker() {
-    let secrets = Secrets::new();
-    let weir = with_accounts(&secrets, enforcing_tls(&secrets, Home::new())).start();
-    check_stock_clients(&weir, &secrets);
+mod full {
+    use super::*;
+
+    #[test]
+    fn stock_clients_use_acl_and_tls_with_the_embedded_broker() {
+        let secrets = Secrets::new();
+        let weir = with_accounts(&secrets, enforcing_tls(&secrets, Home::new())).start();
+        check_stock_clients(&weir, &secrets);
+    }
 }

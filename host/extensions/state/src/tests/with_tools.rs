@@ -27,6 +27,7 @@ impl Store {
 }
 
 #[test]
+#[ignore = "needs an S3 server; `make test-tools` runs it"]
 fn s3_keeps_concurrent_changes_and_reports_outages() {
     let (store, _server, proxy) = Store::on_s3();
     check_concurrent_changes(&store);
@@ -51,6 +52,7 @@ fn s3_keeps_concurrent_changes_and_reports_outages() {
 }
 
 #[tokio::test]
+#[ignore = "needs an S3 server; `make test-tools` runs it"]
 async fn records_on_s3_are_shared_and_survive_an_outage() {
     let (store, _server, proxy) = Store::on_s3();
     check_records(&store, |is_available| if is_available { proxy.open() } else { proxy.cut() }).await;
