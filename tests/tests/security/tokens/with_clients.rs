@@ -23,8 +23,7 @@ fn connect_with_expiring_token<S, C>(
     connect: impl Fn(S, u64) -> Result<C, String>,
 ) -> (C, u64) {
     let file = format!("{name}.token");
-    // A client that misses its token retries for half a minute, which takes longer than waiting for this.
-    let mut lifetime_seconds = 10;
+    let mut lifetime_seconds = 2;
     wait::until("a connection within the life of its token", || {
         let started = start(&secrets.write(&file, secrets.token("shop")));
         let expiry = now() + lifetime_seconds;
