@@ -160,7 +160,7 @@ lint-java: $(PAYLOADS)/protobuf/.ready $(TARGET)/pulsar/java-4.2.4/.ready java p
 		-d $(TOOLS)/linters/classes $(LINTED_CLIENT_JAVA)
 
 .PHONY: lint-sdks
-lint-sdks: guest-target compilers $(TOOLS)/linters/.ready ## lint and type-check the SDKs, templates and guests in other languages
+lint-sdks: compilers $(TOOLS)/linters/.ready ## lint and type-check the SDKs, templates and guests in other languages
 	status=0; for lint in $(SDK_LINTS); do $$lint || status=1; done; exit $$status
 
 .PHONY: lint-console

@@ -9,8 +9,8 @@ TEST := cargo test --locked --no-fail-fast --config 'target."cfg(unix)".runner="
 # The binary with the integration tests of all tiers. Without `--bin weir`, Cargo would compile the macros that both
 # use again, with another `lto` setting.
 TIERS := $(TEST) --test it --bin weir
-# Pulsar's and RocketMQ's JVMs wake every millisecond. They inherit this slack, which saves a tenth of the tiers' CPU time.
-SLACK := echo 5000000 > /proc/self/timerslack_ns;
+# Pulsar's and RocketMQ's JVMs wake every millisecond. They inherit this slack, which saves most of their idle CPU time.
+SLACK := echo 5000000 > /proc/self/timerslack_ns || true;
 WITHOUT_FULL := --skip full::
 OTHER_TIERS := with_clients:: with_brokers:: with_tools::
 
