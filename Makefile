@@ -1,7 +1,7 @@
 # The main targets are `make run` and `make test`. Most of the others are their prerequisites.
 #
 # Everything is built or installed under target/. The only other changes to the machine are the wasm32-wasip2
-# target of the Rust toolchain and, for tests that run as root, Chromium if it is missing. `full-arm64` adds its own
+# target of the Rust toolchain and, for tests that run as root, Chromium's headless shell. `full-arm64` adds its own
 # Rust target and, as root, a cross compiler and QEMU.
 
 SHELL := /bin/bash
@@ -168,7 +168,7 @@ lint-console: browser ## lint and type-check the web console
 	tests/console/lint
 
 .PHONY: browser
-browser: ## install Playwright and the console's linters; as root, also Chromium if it is missing
+browser: ## install Playwright and the console's linters; as root, also Chromium's headless shell
 	tests/console/install
 
 .PHONY: compilers

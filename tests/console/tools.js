@@ -8,7 +8,7 @@ export const target = resolve(process.env.CARGO_TARGET_DIR ?? "target");
 export const require = createRequire(join(target, "tools/console/package.json"));
 
 export function launchBrowser() {
-  // The headless shell takes a third of the CPU time of the whole browser.
+  // The headless shell takes half the CPU time of the whole browser.
   const executablePath = ["chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"]
     .flatMap((name) => process.env.PATH.split(delimiter).map((directory) => join(directory, name)))
     .find(existsSync);
