@@ -30,61 +30,90 @@ const CYCLE: u64 = 100;
 /// Received messages for each cumulative acknowledgement.
 const ACK_INTERVAL: u64 = 1000;
 
-const EXPRESSION: &str = r#"payload.priority > 7 && payload.region == "eu""#;
+const ON_FIELDS: &str = r#"payload.priority > 7 && payload.region == "eu""#;
+const ON_LIST: &str =
+    r#"payload.items.all(item, item.price < 500) && payload.priority > 7 && payload.region == "eu""#;
+
+enum Source {
+    /// The language and directory in `tests/sdk`.
+    Guest(&'static str, &'static str),
+    Expression(&'static str),
+}
 
 struct Filter {
     label: &'static str,
     class: &'static str,
-    /// The language and directory in `tests/sdk`, or `None` for the built-in filter.
-    guest: Option<(&'static str, &'static str)>,
+    source: Source,
     /// The index of the baseline, and the highest acceptable ratio to it for each payload length.
     target: Option<(usize, [f64; 2])>,
 }
 
-const FILTERS: [Filter; 9] = [
-    Filter { label: "Rust, properties", class: "bench.Rust", guest: Some(("rust", "bench")), target: None },
+const FILTERS: [Filter; 11] = [
+    Filter {
+        label: "Rust, properties",
+        class: "bench.Rust",
+        source: Source::Guest("rust", "bench"),
+        target: None,
+    },
     Filter {
         label: "Python, properties",
         class: "bench.Python",
-        guest: Some(("python", "bench")),
+        source: Source::Guest("python", "bench"),
         target: Some((0, [3.0; 2])),
     },
     Filter {
         label: "TypeScript, properties",
         class: "bench.TypeScript",
-        guest: Some(("typescript", "bench")),
+        source: Source::Guest("typescript", "bench"),
         target: Some((0, [3.0; 2])),
     },
-    Filter { label: "weir.Cel, JSON", class: "weir.Cel", guest: None, target: None },
+    Filter {
+        label: "weir.Cel, JSON",
+        class: "weir.Cel",
+        source: Source::Expression(ON_FIELDS),
+        target: None,
+    },
     Filter {
         label: "Rust, JSON",
         class: "bench.RustJson",
-        guest: Some(("rust", "bench-json")),
+        source: Source::Guest("rust", "bench-json"),
         target: Some((3, [2.5, 1.5])),
     },
     Filter {
         label: "Java, JSON",
         class: "bench.JavaJson",
-        guest: Some(("java", "bench-json")),
+        source: Source::Guest("java", "bench-json"),
         target: Some((3, [2.5, 1.5])),
     },
     Filter {
         label: "Go, JSON",
         class: "bench.GoJson",
-        guest: Some(("go", "bench-json")),
+        source: Source::Guest("go", "bench-json"),
         target: Some((3, [2.5, 1.5])),
     },
     Filter {
         label: "Python, JSON",
         class: "bench.PythonJson",
-        guest: Some(("python", "bench-json")),
+        source: Source::Guest("python", "bench-json"),
         target: Some((3, [5.0, 3.0])),
     },
     Filter {
         label: "TypeScript, JSON",
         class: "bench.TypeScriptJson",
-        guest: Some(("typescript", "bench-json")),
+        source: Source::Guest("typescript", "bench-json"),
         target: Some((3, [2.5, 3.0])),
+    },
+    Filter {
+        label: "weir.Cel, a list",
+        class: "weir.Cel",
+        source: Source::Expression(ON_LIST),
+        target: None,
+    },
+    Filter {
+        label: "Python, a list",
+        class: "bench.PythonList",
+        source: Source::Guest("python", "bench-list"),
+        target: Some((9, [4.0; 2])),
     },
 ];
 
@@ -93,7 +122,7 @@ fn order(n: usize, len: usize) -> ([(&'static str, &'static str); 2], Vec<u8>) {
     let (priority, region) = (&"0123456789"[n % 10..][..1], ["us", "eu"][n / 10 % 2]);
     let item =
         |line| json!({ "sku": format!("s-{:05}", n * 97 + line), "quantity": line % 9, "price": 19.95 });
-    let items = Value::from_iter((0..(len - 150) / 50).map(item));
+    let items = Value::from_iter((0..(len - 100) / 50).map(item));
     let start = format!(
         r#"{{"id":{n},"customer":"c-{n:06}","priority":{priority},"items":{items},"region":"{region}","note":""#
     );
@@ -136,9 +165,12 @@ async fn measure(weir: &Weir, count: u64, len: usize) -> Result<Vec<Vec<f64>>> {
 
     let mut costs = vec![Vec::new(); FILTERS.len()];
     for round in 0..ROUNDS {
-        for (filter, costs) in FILTERS.iter().zip(&mut costs) {
-            let subscription = format!("{}-{round}", filter.class);
-            let config = if filter.guest.is_some() { json!({}) } else { json!({"expression": EXPRESSION}) };
+        for (index, (filter, costs)) in FILTERS.iter().zip(&mut costs).enumerate() {
+            let subscription = format!("{index}-{round}");
+            let config = match filter.source {
+                Source::Guest(..) => json!({}),
+                Source::Expression(expression) => json!({ "expression": expression }),
+            };
             weir.bind(&topic, &subscription, filter.class, &config, "withhold");
             let before = process::cpu(weir.pid());
             consume(weir, &topic, &subscription, count / 10, len).await?;
@@ -173,7 +205,8 @@ fn report(count: u64, size: usize, costs: &[Vec<f64>]) -> bool {
 async fn main() -> Result<ExitCode> {
     let count = std::env::var("WEIR_BENCH_MESSAGES").map_or(Ok(DEFAULT_MESSAGES), |text| text.parse())?;
     let weir = Home::new().set("plugins.tiered-compilation=false").start();
-    for (language, guest) in FILTERS.iter().filter_map(|filter| filter.guest) {
+    for filter in &FILTERS {
+        let Source::Guest(language, guest) = filter.source else { continue };
         let project = Project::guest(language, guest);
         succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
     }

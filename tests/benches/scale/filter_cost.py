@@ -26,7 +26,7 @@ RECORDED_MESSAGES = 1000
 
 def prepare(use: Use, broker: replay.Replayer, gateways: list[Gateway]) -> list[Callable[[], float]]:
     """Returns for each gateway a function that reads a backlog, and returns microseconds per message."""
-    data, topic, generator = use.data, f"persistent://public/default/{uuid.uuid4().hex}", random.Random(1)
+    data, topic, generator = use.data, f"persistent://public/{uuid.uuid4().hex}/{use.topic}", random.Random(1)
     if data.schema:
         broker.schemas[topic.encode()] = data.schema
     broker.entries.clear()

@@ -30,6 +30,7 @@ class Use(NamedTuple):
     passing_one_in: int = 10
     # A required binding of the same topic.
     required: dict[str, object] | None = None
+    topic: str = "t"
 
 
 class Row(NamedTuple):
@@ -195,8 +196,10 @@ ROWS = {
         2.5,
     ),
     # This row must be last, because the gateway then looks for retries and dead letters in every topic.
-    "no binding once a role is exempt; a filter on one property that passes all": Row(
+    "no binding once a role is exempt; relaying it unread": Row(
         Use(HEADERS, {"topic": "other", "required": "r", "except-roles": ["a"], "filters": [HIDE_NAMES]}, 1),
-        cel(HEADERS, "properties.kind != ''")._replace(passing_one_in=1),
+        # The gateway does not look for them in a system topic.
+        Use(HEADERS, {}, 1, topic="__change_events"),
+        2,
     ),
 }

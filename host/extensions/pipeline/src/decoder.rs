@@ -45,6 +45,11 @@ pub trait EntryDecoder: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether the names of all properties are stored as plain text, so that a search of the entry finds them.
+    fn has_plain_properties(&self, _entry: &Bytes) -> bool {
+        false
+    }
+
     /// Returns whether an entry has changed since its producer wrote it. No method decodes such an entry.
     fn is_damaged(&self, _entry: &Bytes) -> bool {
         false

@@ -175,6 +175,12 @@ impl<'a, H: Hooks> Job<'a, H> {
                 self.deliver(task);
                 continue;
             }
+            if self.needs_no_decoding(chain, &task) {
+                self.batch.stats.processed += u64::from(task.messages);
+                self.batch.stats.accepted += u64::from(task.messages);
+                self.deliver(task);
+                continue;
+            }
             let Some(wanted) = self.not_skipped(chain, &task) else {
                 self.batch.evaluated.push(task.reject());
                 continue;
@@ -210,6 +216,15 @@ impl<'a, H: Hooks> Job<'a, H> {
         if !group.is_empty() {
             self.evaluate_group(chain, group, Verdicts::default());
         }
+    }
+
+    /// Returns whether a chain without filters can tell from the stored bytes that an entry holds no copy.
+    fn needs_no_decoding(&self, chain: &Pinned, task: &EntryTask<H::Tag>) -> bool {
+        chain.only_watches_for_copies()
+            && self.purpose == EvaluationPurpose::Delivery
+            && *task.action.indexes() == Indexes::All
+            && self.decoder.has_plain_properties(&task.bytes)
+            && !chain.may_miss_copy(&task.bytes)
     }
 
     /// Returns the messages of a task that a recovery does not skip, unless there are none.

@@ -35,6 +35,10 @@ impl EntryDecoder for TestDecoder {
         texts.iter().all(|text| text != "sealed").then(|| Box::new(TestEntry(texts)) as _)
     }
 
+    fn has_plain_properties(&self, entry: &Bytes) -> bool {
+        !entry.starts_with(b"compressed")
+    }
+
     fn decode_chunked(
         &self,
         first: &Bytes,
@@ -188,6 +192,14 @@ fn start(
         };
         bindings.put(binding, vec![topic.clone()]).unwrap();
     }
+    start_with(&bindings, topic, first)
+}
+
+fn start_with(
+    bindings: &Bindings,
+    topic: TopicName,
+    first: impl FnOnce(Job<'_, Recorder>, Option<&Pinned>) -> BatchResult<usize> + Send + 'static,
+) -> Finished {
     let chain = bindings.chain(&topic, "s").map(|chain| chain.pin());
     let context = SubscriptionContext {
         topic,
@@ -421,4 +433,22 @@ fn run_that_is_too_long_or_has_an_unreadable_entry_is_not_evaluated() {
         });
         assert!(run.recorder.groups.is_empty() && run.recorder.unreadable.is_empty());
     }
+}
+
+#[test]
+fn chain_without_filters_decodes_only_entries_that_may_hold_a_copy() {
+    let (source, class) = (TopicName::new("source").unwrap(), ClassName::new("test.Words").unwrap());
+    let words = Builtin::filter(class.clone(), vec![Field::Key], |_| Ok(Box::new(Words)));
+    let bindings = Bindings::new(Registry::with_builtins(vec![words]));
+    let binding = Binding {
+        required: Some("r".to_owned().try_into().unwrap()),
+        ..Binding::new(Target::Topic(source.clone()), vec![FilterRef { class, config: None }])
+    };
+    bindings.put(binding, vec![source]).unwrap();
+    bindings.note_exemptions();
+    let tasks = tasks(&["a,b", "a,REAL_TOPIC", "compressed,b"]);
+    let run = start_with(&bindings, TopicName::new("t").unwrap(), move |job, chain| job.run(chain, tasks));
+    assert_eq!(run.recorder.groups, [[1, 2]]);
+    assert_eq!((run.batch.stats.processed, run.batch.stats.accepted), (6, 6));
+    assert!(run.batch.evaluated.iter().all(|result| result.outbound.is_some()));
 }

@@ -82,6 +82,10 @@ impl EntryDecoder for PulsarEntryDecoder {
         Some(Box::new(DecodedRun(open(bytes, entries)?)))
     }
 
+    fn has_plain_properties(&self, entry: &Bytes) -> bool {
+        Entry::parse(entry).is_ok_and(|entry| !entry.is_compressed() && !entry.is_encrypted())
+    }
+
     fn is_damaged(&self, entry: &Bytes) -> bool {
         entry::is_damaged(entry)
     }
@@ -287,6 +291,17 @@ mod tests {
             batch.push(SingleMessageMetadata { properties, ..SingleMessageMetadata::default() }, b"");
         }
         batch.finish(MessageMetadata::default(), CompressionType::None).unwrap()
+    }
+
+    #[test]
+    fn compressed_batch_has_no_plain_properties() {
+        let decoder = PulsarEntryDecoder::new(1 << 20);
+        let mut compressed = BatchBuilder::new();
+        compressed.push(SingleMessageMetadata::default(), b"");
+        let compressed = compressed.finish(MessageMetadata::default(), CompressionType::Lz4).unwrap();
+        assert!(decoder.has_plain_properties(&batch(&[&[("a", "b")]])));
+        assert!(!decoder.has_plain_properties(&compressed));
+        assert!(!decoder.has_plain_properties(&Bytes::from_static(b"not an entry")));
     }
 
     /// Asserts the value of property `name` for each message, in both view formats.

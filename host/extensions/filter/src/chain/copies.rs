@@ -171,6 +171,14 @@ impl Pinned {
         self.chain().source.topic()
     }
 
+    /// Returns whether it accepts every message that claims no source.
+    pub fn only_watches_for_copies(&self) -> bool {
+        self.chain().watches_for_copies
+            && self.versions().is_empty()
+            && self.paused().is_none()
+            && self.recovery().is_none()
+    }
+
     /// Returns whether an entry that is not evaluated could be a copy which the chain has to notice.
     pub fn may_miss_copy(&self, entry: &[u8]) -> bool {
         self.chain().watches_for_copies && memchr::memmem::find(entry, SOURCE_PROPERTY.as_bytes()).is_some()

@@ -1,0 +1,9 @@
+import weir
+
+
+@weir.filter(
+    "bench.PythonList", payload_values=["items"], payload_numbers=["priority"], payload_texts=["region"]
+)
+def is_cheap_and_urgent_in_europe(message: weir.Message) -> bool:
+    is_cheap = all(item["price"] < 500 for item in message.payload_value("items"))
+    return is_cheap and (message.payload_number("priority") or 0) > 7 and message.payload_text("region") == "eu"
