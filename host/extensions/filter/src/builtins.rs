@@ -126,6 +126,7 @@ fn cel() -> Builtin {
                 .map_err(error)?;
         filter.declare_tables().map_err(error).map(|()| filter)
     })
+    .with_analysis(|config| config["expression"].as_str().map(weir_cel::payload_reads))
 }
 
 fn builtin<Config: DeserializeOwned + 'static, F: MessageFilter + 'static>(

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
 use weir_registry::ConfiguredExtension;
 use weir_schema::decode::{Effect, Format, PayloadRead};
 use weir_text::{Reason, Remedy, reason};
@@ -13,8 +12,7 @@ use weir_types::message::PayloadPath;
 use weir_types::{ClassName, Field};
 
 use crate::binding::{Binding, Sees};
-use crate::builtins::CEL;
-use crate::redact::{self, Rules};
+use crate::redact::Rules;
 
 /// What a step reads or changes.
 #[derive(Clone)]
@@ -29,24 +27,17 @@ pub(crate) enum Footprint {
 
 impl Footprint {
     pub(crate) fn of(extension: &ConfiguredExtension) -> Self {
-        let fields = Arc::clone(extension.fields());
-        let config = || serde_json::from_str::<Value>(extension.config()).unwrap_or_default();
-        match extension.class().as_str() {
-            redact::CLASS => Rules::new(&config(), true).map(Arc::new).map_or(Self::Unknown, Self::Redacts),
-            CEL => {
-                Self::Reads(fields, weir_cel::payload_reads(config()["expression"].as_str().unwrap_or("?")))
-            }
-            _ if extension.is_transform() => Self::Unknown,
-            _ => {
-                let takes_payload =
-                    fields.contains(&Field::Payload) || fields.contains(&Field::DecodedPayload);
-                let reads = Field::paths(&fields)
-                    .map(PayloadPath::read)
-                    .chain(takes_payload.then_some(PayloadRead::ALL))
-                    .collect();
-                Self::Reads(fields, reads)
-            }
+        if extension.is_transform() {
+            return extension.analysis().map_or(Self::Unknown, Self::Redacts);
         }
+        let fields = Arc::clone(extension.fields());
+        if let Some(reads) = extension.analysis::<Vec<PayloadRead>>() {
+            return Self::Reads(fields, reads.to_vec());
+        }
+        let takes_payload = fields.contains(&Field::Payload) || fields.contains(&Field::DecodedPayload);
+        let paths = Field::paths(&fields).map(PayloadPath::read);
+        let reads = paths.chain(takes_payload.then_some(PayloadRead::ALL)).collect();
+        Self::Reads(fields, reads)
     }
 
     /// Returns the parts of the payload that it reads.

@@ -50,6 +50,7 @@ pub(crate) fn builtin(key: Option<HashKey>) -> Builtin {
     };
     Builtin::transform(class(), move |config| Ok(Box::new(new(config)?)))
         .with_reads(reads)
+        .with_analysis(|config| Rules::new(config, true).ok())
         .with_schema(config::schema())
 }
 

@@ -1,6 +1,7 @@
 //! Built-in extensions: closures behind the same trait as loaded artifacts, so callers need no special case
 //! for them.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -16,11 +17,13 @@ type NewFilter = dyn Fn(&Value) -> Result<Box<dyn MessageFilter>, CallFailure> +
 type NewTransform = dyn Fn(&Value) -> Result<Box<dyn MessageTransform>, CallFailure> + Send + Sync;
 type NewLister = dyn Fn(&Value) -> Result<Box<dyn TopicLister>, CallFailure> + Send + Sync;
 type FieldsFn = dyn Fn(&Value) -> Result<Vec<Field>, CallFailure> + Send + Sync;
+type AnalyseFn = dyn Fn(&Value) -> Option<Arc<dyn Any + Send + Sync>> + Send + Sync;
 
 /// A built-in extension for the [`Registry`](crate::Registry).
 pub struct Builtin {
     pub(crate) description: Description,
     reads: Box<FieldsFn>,
+    analyse: Option<Box<AnalyseFn>>,
     factory: Factory,
 }
 
@@ -31,14 +34,22 @@ enum Factory {
 }
 
 impl Builtin {
+    fn new(class: ClassName, kind: Kind, factory: Factory) -> Self {
+        Self {
+            description: describe(class, kind),
+            reads: Box::new(|_| Ok(Vec::new())),
+            analyse: None,
+            factory,
+        }
+    }
+
     /// Creates a filter that reads `fields`. `new` creates an instance from a configuration.
     pub fn filter(
         class: ClassName,
         fields: Vec<Field>,
         new: impl Fn(&Value) -> Result<Box<dyn MessageFilter>, CallFailure> + Send + Sync + 'static,
     ) -> Self {
-        let reads = Box::new(move |_: &Value| Ok(fields.clone()));
-        Self { description: describe(class, Kind::Filter), reads, factory: Factory::Filter(Box::new(new)) }
+        Self::new(class, Kind::Filter, Factory::Filter(Box::new(new))).with_reads(move |_| Ok(fields.clone()))
     }
 
     /// Creates a lister. `new` creates an instance from a configuration.
@@ -46,8 +57,7 @@ impl Builtin {
         class: ClassName,
         new: impl Fn(&Value) -> Result<Box<dyn TopicLister>, CallFailure> + Send + Sync + 'static,
     ) -> Self {
-        let reads = Box::new(|_: &Value| Ok(Vec::new()));
-        Self { description: describe(class, Kind::Lister), reads, factory: Factory::Lister(Box::new(new)) }
+        Self::new(class, Kind::Lister, Factory::Lister(Box::new(new)))
     }
 
     /// Creates a transform, whose fields are set [with](Self::with_reads) its configuration.
@@ -55,8 +65,7 @@ impl Builtin {
         class: ClassName,
         new: impl Fn(&Value) -> Result<Box<dyn MessageTransform>, CallFailure> + Send + Sync + 'static,
     ) -> Self {
-        let (reads, factory) = (Box::new(|_: &Value| Ok(Vec::new())), Factory::Transform(Box::new(new)));
-        Self { description: describe(class, Kind::Transform), reads, factory }
+        Self::new(class, Kind::Transform, Factory::Transform(Box::new(new)))
     }
 
     /// Sets the JSON Schema of the configuration. By default any object is accepted.
@@ -83,6 +92,13 @@ impl Builtin {
         self.reads = Box::new(reads);
         self
     }
+
+    /// Sets the function that makes the [analysis](ConfiguredExtension::analysis) of a configuration.
+    #[must_use]
+    pub fn with_analysis<T: Any + Send + Sync>(mut self, analyse: fn(&Value) -> Option<T>) -> Self {
+        self.analyse = Some(Box::new(move |config| Some(Arc::new(analyse(config)?))));
+        self
+    }
 }
 
 impl ConfiguredExtension {
@@ -102,6 +118,10 @@ impl LoadedArtifact for Builtin {
 
     fn configure(&self, config: &str) -> Result<Vec<Field>, ConfigureError> {
         Ok((self.reads)(&parse(config)?)?)
+    }
+
+    fn analyse(&self, config: &str) -> Option<Arc<dyn Any + Send + Sync>> {
+        self.analyse.as_ref()?(&parse(config).ok()?)
     }
 
     fn filter(&self, config: &str, _: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {

@@ -1,7 +1,8 @@
 //! A version with one configuration applied, and the instances created from it.
 
+use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -84,6 +85,7 @@ pub struct ConfiguredExtension {
     /// Those fields, and the ones that the host needs to decode them and to apply its result.
     reads: Arc<[Field]>,
     declared: Declarations,
+    analysis: OnceLock<Option<Arc<dyn Any + Send + Sync>>>,
     /// Set if it has been given [versions of its tables](Self::reading). It keeps the original in its version's cache.
     tables: Option<(Arc<Tables>, Arc<Self>)>,
     /// What [`reading`](Self::reading) has last returned.
@@ -272,6 +274,7 @@ impl ConfiguredExtension {
             },
             fields,
             declared,
+            analysis: OnceLock::new(),
             tables: None,
             with_tables: Mutex::default(),
             hung_calls: AtomicU64::new(0),
@@ -334,6 +337,11 @@ impl ConfiguredExtension {
     /// Returns the fields that a batch must have for the extension.
     pub fn reads(&self) -> &Arc<[Field]> {
         &self.reads
+    }
+
+    /// Returns what a built-in [says about this configuration](crate::Builtin::with_analysis), if that has this type.
+    pub fn analysis<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        self.analysis.get_or_init(|| self.code.loaded.analyse(&self.config)).clone()?.downcast().ok()
     }
 
     /// Returns whether this is one of weir's own classes.

@@ -1,5 +1,6 @@
 //! The interface through which the registry uses native libraries, components and built-ins alike.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -53,6 +54,11 @@ pub trait LoadedArtifact: Send + Sync {
     /// [`Messages::for_components`]: weir_types::Messages::for_components
     fn is_component(&self) -> bool {
         false
+    }
+
+    /// Returns what a built-in knows about a valid configuration, in a type that its own crate understands.
+    fn analyse(&self, _config: &str) -> Option<Arc<dyn Any + Send + Sync>> {
+        None
     }
 
     /// Returns what the artifact's owner should know although it has loaded.
