@@ -52,8 +52,17 @@ pub(super) async fn handle(admin: &Shared, request: Request) -> ApiResult<Outcom
             "the path is not in normal form: it has an empty or dot segment, a semicolon, or needless or invalid percent-encoding",
         ));
     }
-    let relay = Relay { gateway, parts: &parts, peer };
     let trimmed = path.trim_suffix('/');
+    if parts.method == Method::POST
+        && trimmed.starts_with("/admin/v2/scalable/")
+        && trimmed.ends_with("/migrate")
+    {
+        return Err(ApiError::unsupported(
+            "the gateway does not migrate a topic to a scalable one, because its consumers would get no further message, and \
+             that cannot be undone",
+        ));
+    }
+    let relay = Relay { gateway, parts: &parts, peer };
     if embedded::is_served_by_gateway(&parts.method, trimmed) {
         let permission = relay.send(&Method::GET, &same_right(trimmed), None, Bytes::new()).await?;
         return Ok(if permission.status().is_success() {

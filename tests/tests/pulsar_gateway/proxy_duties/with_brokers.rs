@@ -71,6 +71,9 @@ fn role_gets_no_more_through_the_relay_than_directly() {
             }
         }
         assert_eq!(allowed, 5);
+        let migration = format!("/admin/v2/scalable/{namespace}/t/migrate");
+        let refusal = weir.call_as(&token("admin"), "POST", &migration, b"");
+        assert!(refusal.reason().contains("cannot be undone"), "{refusal}");
         let lookup = format!("/lookup/v2/topic/persistent/{namespace}/t");
         for (prefix, status) in [("", 405), ("/admin/..", 400), ("/admin/%2e%2e", 400)] {
             assert_eq!(
