@@ -107,7 +107,7 @@ enum Command {
     /// List, create, update and delete topics.
     #[command(subcommand)]
     Topic(topic::Topic),
-    /// List, rewind and delete subscriptions.
+    /// List, pause, resume, rewind and delete subscriptions.
     #[command(subcommand)]
     Subscription(subscription::Subscription),
     /// Choose the lister, and see what it shows to a client.
