@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use serde_json::Value;
-use weir_inspect::{NoRetention, Positions, Replay, Start, SubscriptionRoles, ToolError};
+use weir_inspect::{NoRetention, Positions, Replay, Start, SubscriptionRoles, ToolError, TopicStats};
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_pipeline::SchemaSource;
 use weir_pulsar_gateway::{Gateway, Origin};
@@ -59,8 +58,8 @@ pub trait Cluster: Send + Sync {
     /// Returns the number of partitions, or `None` if the name is not that of a partitioned topic.
     fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>>;
 
-    /// Returns the statistics in Pulsar's format, with the reasons for paused subscriptions.
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>>;
+    /// Returns the statistics, with the reasons for paused subscriptions.
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<TopicStats, ToolError>>;
 
     /// Returns the ledgers, and the backlogs of those `subscriptions` that exist.
     fn positions<'a>(
@@ -121,11 +120,6 @@ pub trait Cluster: Send + Sync {
             })
         })
     }
-}
-
-/// Returns whether a subscription in the [statistics](Cluster::stats) has a stored cursor.
-pub(crate) fn is_durable(subscription: &Value) -> bool {
-    subscription["isDurable"] != false && subscription["durable"] != false
 }
 
 /// The embedded RocketMQ broker, or those behind a gateway.

@@ -12,6 +12,7 @@
 //! | `diagnosis`, `backlog_analysis` | Why a message was not delivered, and how much of a backlog would be |
 //! | `remote` | Recorded evaluation of the entries that another broker stores |
 //! | `roster` | The roles of a subscription's consumers |
+//! | `stats` | The statistics of a topic's subscriptions, as Pulsar reports them |
 //! | `own_reader` | The names by which a cluster lists weir's own readers |
 //! | `findings` | The results of `weir gateway check` |
 
@@ -30,6 +31,7 @@ mod recording;
 mod remote;
 mod replay;
 mod roster;
+mod stats;
 
 use std::sync::Arc;
 
@@ -53,6 +55,7 @@ pub use remote::{RemoteEvaluator, RemoteTag};
 pub use replay::scan::ScannedEntry;
 pub use replay::{EntrySource, Replay, ReplayBatch, ShadowSubmission, Start};
 pub use roster::{Roster, RosterEntry, SubscriptionRoles};
+pub use stats::{ConsumerStats, SubscriptionStats, TopicStats};
 
 /// The decision logs, traces and dry-run threads of one instance. Clones share them.
 #[derive(Clone, Default)]

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _};
 use reqwest::{Method, Url};
+use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::Value;
 use weir_filter::Binding;
 use weir_inspect::Findings;
 use weir_inspect::Level::{Error, NotChecked, Warning};
@@ -20,6 +20,7 @@ use weir_types::NamespaceName;
 use weir_wire::pulsar::ServerError;
 
 use self::survey::{CHECK_CREDENTIALS, Setback, Survey, heartbeat_topic, in_time, namespaces_of};
+use crate::cluster::policies::BrokerConfiguration;
 use crate::cluster::rest::{AdminUrl, Rest, read_body};
 use crate::cluster::{broker_settings, probe, unavailable};
 
@@ -71,7 +72,7 @@ impl Survey {
                 if let Some(version) = version {
                     let name = "a broker of the service URL";
                     report_version(name, &version, &mut findings);
-                    findings.append(check_guarantees(name, &Value::Null, &version));
+                    findings.append(check_guarantees(name, &BrokerConfiguration::default(), &version));
                 }
                 for (check, what) in
                     [(ADDRESS, "advertised addresses"), (VERSION, "version"), (SETTINGS, "settings")]
@@ -258,7 +259,7 @@ impl Survey {
             }
         }
         let settings = match own_api.as_ref().or(is_alone.then_some(&self.rest)) {
-            Some(rest) => rest.get_path::<Value>("brokers/configuration/runtime", None).await.ok().flatten(),
+            Some(rest) => rest.broker_configuration().await.ok().filter(|it| !it.is_empty()),
             None => None,
         };
         let version = version.as_deref().unwrap_or(cluster_version);
@@ -267,7 +268,7 @@ impl Survey {
                 findings.append(self.check_settings(&name, &settings, version, assumptions));
             }
             None => {
-                findings.append(check_guarantees(&name, &Value::Null, version));
+                findings.append(check_guarantees(&name, &BrokerConfiguration::default(), version));
                 findings.add(NotChecked, SETTINGS, format!("{name} has not told its settings"), CHECK_AGAIN);
             }
         }
@@ -304,27 +305,35 @@ impl Survey {
     }
 
     async fn web_url(&self, id: &str) -> Result<Url, RequestError> {
+        #[derive(Default, Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Owner {
+            http_url: Option<String>,
+            http_url_tls: Option<String>,
+        }
         let lookup =
             self.rest.url_of(&format!("/lookup/v2/topic/persistent/{}", heartbeat_topic(id)), None)?;
         let response = self.rest.exchange(&Method::GET, &lookup, |request| request).await?;
         let status = response.status();
         let body = read_body(response).await.map_err(unavailable)?;
-        let field = if lookup.scheme() == "https" { "httpUrlTls" } else { "httpUrl" };
-        let url = serde_json::from_slice::<Value>(&body)
-            .ok()
-            .and_then(|owner| Url::parse(owner[field].as_str()?).ok());
+        let owner: Owner = serde_json::from_slice(&body).unwrap_or_default();
+        let (field, url) = match lookup.scheme() {
+            "https" => ("httpUrlTls", owner.http_url_tls),
+            _ => ("httpUrl", owner.http_url),
+        };
+        let url = url.and_then(|url| Url::parse(&url).ok());
         url.ok_or_else(|| unavailable(format!("GET {lookup} returned {status} without an {field}")))
     }
 
     fn check_settings(
         &self,
         name: &str,
-        settings: &Value,
+        settings: &BrokerConfiguration,
         version: &str,
         assumptions: &Assumptions<'_>,
     ) -> Findings {
         let mut findings = check_guarantees(name, settings, version);
-        if assumptions.brokers_verify_tokens && settings["authenticationEnabled"] == "false" {
+        if assumptions.brokers_verify_tokens && settings.get("authenticationEnabled") == Some(false) {
             let message = format!("{name} has authenticationEnabled=false, so a client can claim any role");
             findings.add(
                 Error,
@@ -333,12 +342,12 @@ impl Survey {
                 "turn that on, or turn gateway.pulsar-verifies-tokens off",
             );
         }
-        if self.cluster.identity.is_proxy && settings["authorizationEnabled"] == "false" {
+        if self.cluster.identity.is_proxy && settings.get("authorizationEnabled") == Some(false) {
             let message =
                 format!("{name} ignores the roles that the gateway names, so every client may do everything");
             findings.add(Warning, SETTINGS, message, "set authorizationEnabled=true on the brokers");
         }
-        let max_size = settings["maxMessageSize"].as_str().and_then(|size| size.parse::<usize>().ok());
+        let max_size = settings.get::<usize>("maxMessageSize");
         if let Some(size) = max_size.filter(|size| *size > assumptions.max_message_size) {
             let message =
                 format!("{name} has maxMessageSize={size}, so filters can fail on its largest messages");
@@ -357,8 +366,8 @@ fn report_version(name: &str, version: &str, findings: &mut Findings) {
         .ok(VERSION, format!("{name} runs Pulsar {}", version.trim_start_matches("Pulsar Server").trim()));
 }
 
-/// With null settings, the version's defaults are assumed.
-fn check_guarantees(name: &str, settings: &Value, version: &str) -> Findings {
+/// Without settings, the version's defaults are assumed.
+fn check_guarantees(name: &str, settings: &BrokerConfiguration, version: &str) -> Findings {
     let mut findings = Findings::default();
     for warning in broker_settings::warnings(settings, version) {
         findings.add(Warning, SETTINGS, format!("{name}: {}", warning.problem), warning.remedy);

@@ -6,7 +6,7 @@
 //! | `alias` | The names that clients get for brokers |
 //! | `credentials` | What brokers are told about the gateway and its clients |
 //! | `side_connection`, `side_producer`, `reader`, `rest`, `lookup`, `schema_lookups`, `schemas` | The gateway's own requests |
-//! | `broker_settings`, `index_acks` | The brokers' settings that matter |
+//! | `policies`, `broker_settings`, `index_acks` | The settings and policies that matter |
 
 mod alias;
 pub(crate) mod allow_list;
@@ -14,6 +14,7 @@ pub(crate) mod broker_settings;
 pub(crate) mod credentials;
 pub(crate) mod index_acks;
 pub(crate) mod lookup;
+pub(crate) mod policies;
 pub(crate) mod probe;
 pub(crate) mod reader;
 pub(crate) mod rest;

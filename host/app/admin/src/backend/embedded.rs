@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
-use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{
     Broker, BrokerError, DeliveryState, MAX_QUARANTINE_PAGE, Measured, PolicyScope, Retention,
 };
+use weir_filter::PauseStatus;
 use weir_inspect::{
-    BacklogAnalysis, Decision, Diagnosis, Inspector, NoRetention, Positions, Replay, Start,
-    SubscriptionRoles, ToolError,
+    BacklogAnalysis, ConsumerStats, Decision, Diagnosis, Inspector, NoRetention, Positions, Replay, Start,
+    SubscriptionRoles, SubscriptionStats, ToolError, TopicStats,
 };
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayStatus;
@@ -35,6 +35,29 @@ pub(super) struct EmbeddedBackend {
     pub(super) broker: Arc<Broker>,
     pub(super) listing: Arc<Listing>,
     pub(super) retention: Retention,
+}
+
+fn subscription_stats(stats: weir_broker::SubscriptionStats) -> SubscriptionStats {
+    let consumer = |stats: weir_broker::ConsumerStats| ConsumerStats {
+        name: stats.consumer_name,
+        address: Some(stats.origin.address),
+        client_version: Some(stats.origin.client_version),
+        connected_since: Some(stats.connected_since),
+        unacknowledged: stats.unacked_messages,
+        properties: stats.metadata,
+        is_blocked: false,
+    };
+    SubscriptionStats {
+        backlog: stats.msg_backlog,
+        kind: Some(stats.kind.to_owned()),
+        is_durable: stats.durable,
+        properties: stats.subscription_properties,
+        consumers: stats.consumers.into_iter().map(consumer).collect(),
+        is_blocked: false,
+        acknowledged_ranges: stats.non_contiguous_deleted_messages_ranges,
+        quarantined: Some(stats.filter.quarantined_now),
+        paused: stats.paused.map(|paused| PauseStatus::new(paused.code, paused.reason)),
+    }
 }
 
 impl Cluster for EmbeddedBackend {
@@ -77,8 +100,13 @@ impl Cluster for EmbeddedBackend {
         Box::pin(async move { Ok(self.broker.partitions(topic, false)?) })
     }
 
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>> {
-        Box::pin(async move { Ok(json!(self.broker.topic(topic, false).await?.stats().await?)) })
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<TopicStats, ToolError>> {
+        Box::pin(async move {
+            let all = self.broker.topic(topic, false).await?.stats().await?.subscriptions.into_iter();
+            Ok(TopicStats {
+                subscriptions: all.map(|(name, stats)| (name, subscription_stats(stats))).collect(),
+            })
+        })
     }
 
     fn positions<'a>(

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerMetrics, Measured};
-use weir_filter::PauseStatus;
 use weir_inspect::{
     BacklogAnalysis, Diagnosis, Inspector, NoRetention, Positions, Replay, Start, SubscriptionRoles,
-    ToolError,
+    ToolError, TopicStats,
 };
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_model::{GatewayStatus, GatewaySubscription};
@@ -63,15 +61,11 @@ impl Cluster for GatewayBackend {
         Box::pin(async move { self.0.partitions(topic).await })
     }
 
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>> {
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<TopicStats, ToolError>> {
         Box::pin(async move {
             let mut stats = self.0.stats(topic).await?;
-            for (name, PauseStatus { code, reason, .. }) in self.0.pauses(topic) {
-                let subscription =
-                    stats.get_mut("subscriptions").and_then(|all| all.get_mut(name)?.as_object_mut());
-                if let Some(subscription) = subscription {
-                    subscription.insert("paused".to_owned(), json!({ "code": code, "reason": reason }));
-                }
+            for (name, pause) in self.0.pauses(topic) {
+                stats.subscriptions.entry(name).and_modify(|subscription| subscription.paused = Some(pause));
             }
             Ok(stats)
         })

@@ -8,10 +8,9 @@ use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
 use weir_filter::control::subscriber;
-use weir_inspect::ToolError;
+use weir_inspect::{ConsumerStats, ToolError};
 use weir_model::ErrorCode;
 use weir_model::SubscriptionSummary;
 use weir_types::{Domain, TopicName};
@@ -91,14 +90,13 @@ struct Connected {
 }
 
 impl Connected {
-    fn from_stats(stats: &Value, topic: &TopicName) -> Self {
-        let text = |key: &str| stats[key].as_str().unwrap_or_default().to_owned();
+    fn from_stats(stats: ConsumerStats, topic: &TopicName) -> Self {
         Self {
-            name: text("consumerName"),
-            address: text("address").trim_start_matches('/').to_owned(),
-            client_version: text("clientVersion"),
-            connected_since: text("connectedSince"),
-            unacknowledged: stats["unackedMessages"].as_u64().unwrap_or(0),
+            name: stats.name,
+            address: stats.address.unwrap_or_default().trim_start_matches('/').to_owned(),
+            client_version: stats.client_version.unwrap_or_default(),
+            connected_since: stats.connected_since.unwrap_or_default(),
+            unacknowledged: stats.unacknowledged,
             partition: topic.partition(),
         }
     }
@@ -173,36 +171,29 @@ async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMa
             Err(ToolError::TopicNotFound(_)) if partitions.len() > 1 => continue,
             stats => stats?,
         };
-        for (name, stats) in stats["subscriptions"].as_object().into_iter().flatten() {
+        for (name, mut stats) in stats.subscriptions {
             let SubscriptionRow { summary, quarantined, connected, .. } =
                 all.entry(name.clone()).or_default();
-            let consumers = stats["consumers"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .take(MAX_LISTED_CONSUMERS - connected.len());
-            connected.extend(consumers.map(|consumer| Connected::from_stats(consumer, &partitions[index])));
-            *quarantined = stats["quarantinedMsgNow"].as_u64().map(|count| count + quarantined.unwrap_or(0));
-            summary.name.clone_from(name);
-            summary.backlog += stats["msgBacklog"].as_u64().unwrap_or(0);
-            summary.consumers =
-                summary.consumers.max(stats["consumers"].as_array().map_or(0, Vec::len) as u64);
-            summary
-                .properties
-                .append(&mut BTreeMap::deserialize(&stats["subscriptionProperties"]).unwrap_or_default());
-            if let Some(kind) = stats["type"].as_str().filter(|kind| !["", "None"].contains(kind)) {
-                kind.clone_into(&mut summary.kind);
-            }
-            let stated = [&stats["subscriptionProperties"], &stats["consumers"][0]["metadata"]];
             if admin.options.consumer_filters != Allowed::Off
-                && let Some(filter) = stated.iter().find_map(|properties| properties[PROPERTY].as_str())
+                && let Some(filter) =
+                    stats.stated_properties().find_map(|properties| properties.get(PROPERTY))
             {
-                summary.consumer_filter = Some(filter.to_owned());
+                summary.consumer_filter = Some(filter.clone());
             }
-            if let Some(reason) = stats["paused"]["reason"].as_str() {
-                summary.paused = Some(reason.to_owned());
-                summary.paused_code = ErrorCode::deserialize(&stats["paused"]["code"]).ok();
+            *quarantined = stats.quarantined.map(|count| count + quarantined.unwrap_or(0));
+            summary.name = name;
+            summary.backlog += stats.backlog;
+            summary.consumers = summary.consumers.max(stats.consumers.len() as u64);
+            summary.properties.append(&mut stats.properties);
+            if let Some(kind) = stats.kind.filter(|kind| !["", "None"].contains(&kind.as_str())) {
+                summary.kind = kind;
             }
+            if let Some(pause) = stats.paused {
+                summary.paused = Some(pause.reason);
+                summary.paused_code = Some(pause.code);
+            }
+            let consumers = stats.consumers.into_iter().take(MAX_LISTED_CONSUMERS - connected.len());
+            connected.extend(consumers.map(|consumer| Connected::from_stats(consumer, &partitions[index])));
         }
     }
     Ok(all)

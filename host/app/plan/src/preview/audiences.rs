@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
-use serde::Deserialize as _;
 use weir_filter::consumer_filter::{ConsumerFilter, ConsumerFilters, PROPERTY, text_in};
 use weir_filter::{Binding, BindingId, Bindings, Policy};
 use weir_inspect::{SubscriptionRoles, ToolError, own_reader};
@@ -15,7 +14,6 @@ use weir_types::TopicName;
 use super::comparison::Comparison;
 use super::effects::Side;
 use super::extent::CONCURRENCY;
-use crate::cluster::is_durable;
 use crate::error::PlanResult;
 
 /// Maximum number of audiences that are examined on one topic.
@@ -66,20 +64,14 @@ pub(super) async fn survey(
             Err(ToolError::TopicNotFound(_)) if partitions.len() > 1 => continue,
             stats => stats?,
         };
-        let Some(subscriptions) = stats["subscriptions"].as_object() else { continue };
-        for (name, stats) in subscriptions {
+        for (name, stats) in stats.subscriptions {
             // Neither Pulsar's compactor nor the reader of another preview is filtered.
-            if name == "__compaction" || (own_reader::is_name(name) && !is_durable(stats)) {
+            if name == "__compaction" || (own_reader::is_name(&name) && !stats.is_durable) {
                 continue;
             }
-            let properties = Properties::deserialize(&stats["subscriptionProperties"]).unwrap_or_default();
+            let properties = stats.properties;
             let consumers =
-                BTreeMap::from_iter(stats["consumers"].as_array().into_iter().flatten().map(|it| {
-                    (
-                        it["consumerName"].as_str().unwrap_or_default().to_owned(),
-                        Properties::deserialize(&it["metadata"]).unwrap_or_default(),
-                    )
-                }));
+                BTreeMap::from_iter(stats.consumers.into_iter().map(|it| (it.name, it.properties)));
             let filter =
                 text_in(&properties).or_else(|| consumers.values().find_map(text_in)).map(str::to_owned);
             let subscription = all.entry((name.clone(), filter.clone())).or_default();
@@ -90,7 +82,7 @@ pub(super) async fn survey(
             subscription.partitions.insert(partitions[index].to_string());
             subscription.consumers.extend(consumers);
             if has_news {
-                let roles = cluster.roles(&partitions[index], name, with_record).await?;
+                let roles = cluster.roles(&partitions[index], &name, with_record).await?;
                 subscription.roles.recorded = roles.recorded;
                 subscription.roles.connected.extend(roles.connected);
             }

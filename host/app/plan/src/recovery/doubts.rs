@@ -364,17 +364,18 @@ impl RewindCheck {
             let stats = match instance.cluster.stats(partition).await {
                 // Pulsar may create a partition only when it is first used.
                 Err(ToolError::TopicNotFound(_)) if partition.partition().is_some() => continue,
-                stats => stats?["subscriptions"][subscription].take(),
+                stats => stats?.subscriptions.remove(subscription),
             };
-            exists |= !stats.is_null();
-            if stats["consumers"][0].is_null() {
+            let Some(stats) = stats else { continue };
+            exists = true;
+            if stats.consumers.is_empty() {
                 continue;
             }
             check.has_consumers = true;
             if is_individual {
                 break;
             }
-            if stats["type"] != "Shared" && stats["type"] != "Key_Shared" {
+            if !stats.is_shared() {
                 let positions = instance.cluster.positions(partition, from_ref(&check.subscription)).await?;
                 let cursor = positions.backlogs.get(subscription).copied().unwrap_or(Position::MIN);
                 check.undecided.push((partition.clone(), cursor));

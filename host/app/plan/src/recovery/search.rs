@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use serde_json::Value;
 use weir_filter::recovery::{PartitionRecovery, Phase, RecoveryRequest, RunningRecovery};
 use weir_filter::{Bindings, Chain, Pinned, Spans};
-use weir_inspect::{Positions, Start, ToolError};
+use weir_inspect::{Positions, Start, SubscriptionStats, ToolError};
 use weir_types::{Field, Position, TopicName};
 
 use super::controls::{SubscriptionId, running};
@@ -66,8 +65,7 @@ struct HeldCursor<'a> {
     partition: &'a TopicName,
     name: &'a str,
     positions: Positions,
-    /// The subscription's statistics.
-    stats: Value,
+    stats: SubscriptionStats,
 }
 
 impl HeldCursor<'_> {
@@ -80,7 +78,7 @@ impl HeldCursor<'_> {
     }
 
     fn has_consumers(&self) -> bool {
-        !self.stats["consumers"][0].is_null()
+        !self.stats.consumers.is_empty()
     }
 }
 
@@ -118,7 +116,8 @@ impl Search<'_> {
         let (mut starts, mut has_consumers) = (BTreeMap::new(), false);
         for partition in request.done.keys() {
             let positions = positions(instance, partition, name).await?;
-            let stats = instance.cluster.stats(partition).await?["subscriptions"][name].take();
+            let stats = instance.cluster.stats(partition).await?.subscriptions.remove(name);
+            let stats = stats.ok_or_else(|| ToolError::SubscriptionNotFound(name.clone()))?;
             let cursor = HeldCursor { partition, name, positions, stats };
             has_consumers |= cursor.has_consumers();
             let requested = &stored.partitions[partition];

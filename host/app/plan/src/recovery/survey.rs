@@ -8,14 +8,12 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use weir_filter::consumer_filter::{ConsumerFilter, ConsumerFilters};
 use weir_filter::{Spans, Target};
-use weir_inspect::Positions;
+use weir_inspect::{Positions, SubscriptionStats};
 use weir_types::{Domain, Position, TopicName};
 
 use super::subject::{Dependents, Keys};
-use crate::cluster::is_durable;
 use crate::context::Instance;
 use crate::error::{ErrorKind, PlanError, PlanResult};
 use crate::topics::matching_topics;
@@ -183,22 +181,17 @@ impl Surveyor<'_> {
         let (mut uses, mut durable) = (BTreeMap::new(), Vec::new());
         let mut connected = BTreeSet::new();
         // Pulsar's compactor does not read through weir.
-        for (name, stats) in stats["subscriptions"]
-            .as_object()
-            .into_iter()
-            .flatten()
-            .filter(|(name, _)| *name != "__compaction")
-        {
+        for (name, stats) in stats.subscriptions.iter().filter(|(name, _)| *name != "__compaction") {
             let mut keys = self.dependents.of_subscription(partition, name);
             keys.extend(of_required.iter().cloned().chain(self.consumer_class(partition, stats)));
             if !keys.is_empty() {
                 keys.extend(self.dependents.used_by(partition, name));
                 uses.insert(name.clone(), keys);
             }
-            if !stats["consumers"][0].is_null() {
+            if !stats.consumers.is_empty() {
                 connected.insert(name.clone());
             }
-            if is_durable(stats) {
+            if stats.is_durable {
                 durable.push(name.clone());
             }
         }
@@ -234,7 +227,7 @@ impl Surveyor<'_> {
     }
 
     /// Returns the [keys](Dependents::keys_of) of the class in a subscription's `weir.filter`.
-    fn consumer_class(&self, partition: &TopicName, stats: &Value) -> Keys {
+    fn consumer_class(&self, partition: &TopicName, stats: &SubscriptionStats) -> Keys {
         let filter = consumer_filter(self.instance, partition, stats);
         filter.and_then(|filter| Some(self.dependents.keys_of(filter.class()?))).unwrap_or_default()
     }
@@ -244,11 +237,8 @@ impl Surveyor<'_> {
 pub(super) fn consumer_filter(
     instance: &Instance,
     partition: &TopicName,
-    stats: &Value,
+    stats: &SubscriptionStats,
 ) -> Option<Arc<ConsumerFilter>> {
     let filters = ConsumerFilters::new(Arc::clone(&instance.extensions), instance.consumer_filters);
-    let stated = [&stats["subscriptionProperties"], &stats["consumers"][0]["metadata"]];
-    stated
-        .into_iter()
-        .find_map(|properties| filters.restore(partition, &BTreeMap::deserialize(properties).ok()?))
+    stats.stated_properties().find_map(|properties| filters.restore(partition, properties))
 }

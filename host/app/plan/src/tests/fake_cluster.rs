@@ -7,9 +7,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use serde_json::{Value, json};
+use serde_json::Value;
 use weir_filter::{RoleRecord, Spans};
-use weir_inspect::{EntrySource, NoRetention, Positions, Replay, Start, SubscriptionRoles, ToolError};
+use weir_inspect::{
+    ConsumerStats, EntrySource, NoRetention, Positions, Replay, Start, SubscriptionRoles, SubscriptionStats,
+    ToolError, TopicStats,
+};
 use weir_listing::{ListResponse, Listing};
 use weir_pipeline::{SchemaSource, SubscriptionContext};
 use weir_pulsar_common::PulsarEntryDecoder;
@@ -157,13 +160,17 @@ impl Subscription {
         }
     }
 
-    fn stats(&self) -> Value {
-        json!({
-            "type": if self.is_shared { "Shared" } else { "Exclusive" },
-            "isDurable": !self.is_reader,
-            "subscriptionProperties": BTreeMap::from_iter(self.filter.map(|text| ("weir.filter", text))),
-            "consumers": Vec::from_iter(self.consumers.keys().map(|name| json!({ "consumerName": name }))),
-        })
+    fn stats(&self) -> SubscriptionStats {
+        let consumer = |name: &&str| ConsumerStats { name: (*name).to_owned(), ..ConsumerStats::default() };
+        SubscriptionStats {
+            kind: Some(if self.is_shared { "Shared" } else { "Exclusive" }.to_owned()),
+            is_durable: !self.is_reader,
+            properties: BTreeMap::from_iter(
+                self.filter.map(|text| ("weir.filter".to_owned(), text.to_owned())),
+            ),
+            consumers: self.consumers.keys().map(consumer).collect(),
+            ..SubscriptionStats::default()
+        }
     }
 }
 
@@ -205,10 +212,13 @@ impl Cluster for FakeCluster {
         Box::pin(ready(Ok(last.map(|index| index + 1))))
     }
 
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>> {
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<TopicStats, ToolError>> {
         self.read(topic, |partition| {
-            let all = partition.subscriptions.iter().map(|(name, subscription)| (name, subscription.stats()));
-            json!({ "subscriptions": BTreeMap::from_iter(all) })
+            let all = partition
+                .subscriptions
+                .iter()
+                .map(|(name, subscription)| (name.to_string(), subscription.stats()));
+            TopicStats { subscriptions: all.collect() }
         })
     }
 

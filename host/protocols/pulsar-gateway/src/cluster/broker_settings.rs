@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use serde_json::Value;
+use super::policies::BrokerConfiguration;
 
 pub(crate) const INDEX_ACKS: &str = "acknowledgmentAtBatchIndexLevelEnabled";
 pub(crate) const UNACKED_PER_CONSUMER: &str = "maxUnackedMessagesPerConsumer";
@@ -37,12 +37,12 @@ pub(crate) struct Warning {
 /// What is known about a broker's settings.
 #[derive(Clone, Copy)]
 pub(crate) struct Settings<'c> {
-    configuration: &'c Value,
+    configuration: &'c BrokerConfiguration,
     line: Option<Line>,
 }
 
 /// Returns the warnings about a broker. The arguments are those of [`Settings::new`].
-pub(crate) fn warnings(configuration: &Value, version: &str) -> Vec<Warning> {
+pub(crate) fn warnings(configuration: &BrokerConfiguration, version: &str) -> Vec<Warning> {
     let settings = Settings::new(configuration, version);
     let all = [
         settings.untested_version(),
@@ -80,9 +80,9 @@ impl std::fmt::Display for Warning {
 }
 
 impl<'c> Settings<'c> {
-    /// `configuration` is the answer to `GET /admin/v2/brokers/configuration/runtime`. If it is null, the version's
-    /// defaults are assumed. `version` is like `4.0.8` or `Pulsar Server4.0.8`, or empty if it is unknown.
-    pub(crate) fn new(configuration: &'c Value, version: &str) -> Self {
+    /// The version's defaults are assumed for what `configuration` lacks. `version` is like `4.0.8` or `Pulsar Server4.0.8`,
+    /// or empty if it is unknown.
+    pub(crate) fn new(configuration: &'c BrokerConfiguration, version: &str) -> Self {
         Self { configuration, line: line_of(version) }
     }
 
@@ -97,10 +97,7 @@ impl<'c> Settings<'c> {
     }
 
     fn get<T: FromStr>(self, key: &str) -> Option<T> {
-        match &self.configuration[key] {
-            Value::String(text) => text.parse().ok(),
-            other => other.to_string().parse().ok(),
-        }
+        self.configuration.get(key)
     }
 
     fn is_before(self, line: Line) -> bool {
@@ -109,7 +106,7 @@ impl<'c> Settings<'c> {
 
     /// Describes a setting's value, which is only the default if the configuration lacks it.
     fn state(self, key: &str, value: &str) -> String {
-        match self.configuration[key].is_null() {
+        match self.get::<String>(key).is_none() {
             true => {
                 format!("{value} by default in this version (the gateway cannot read the brokers' value)")
             }
@@ -201,7 +198,7 @@ fn line_of(version: &str) -> Option<Line> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{from_value, json};
 
     use super::*;
 
@@ -209,21 +206,21 @@ mod tests {
     fn configuration_takes_precedence_over_the_defaults_of_the_version() {
         let tuned = json!({ INDEX_ACKS: "true", PERSISTED_RANGES: "50000", SUBSCRIPTION_EXPIRY: "5" });
         let unlimited =
-            json!({ INDEX_ACKS: "false", UNACKED_PER_CONSUMER: 0, UNACKED_PER_SUBSCRIPTION: "0" });
+            json!({ INDEX_ACKS: "false", UNACKED_PER_CONSUMER: "0", UNACKED_PER_SUBSCRIPTION: "0" });
         for (configuration, version, expected) in [
-            (Value::Null, "", &[][..]),
-            (Value::Null, "2.10.5", &[INDEX_ACKS, PERSISTED_RANGES, "systemTopicEnabled"]),
-            (Value::Null, "Pulsar Server4.0.8", &[INDEX_ACKS, PERSISTED_RANGES]),
-            (Value::Null, "4.2.4", &[PERSISTED_RANGES]),
-            (Value::Null, "5.0.1", &[]),
-            (Value::Null, "6.0.0-M1", &["the gateway is not tested with Pulsar 6.0"]),
+            (json!({}), "", &[][..]),
+            (json!({}), "2.10.5", &[INDEX_ACKS, PERSISTED_RANGES, "systemTopicEnabled"]),
+            (json!({}), "Pulsar Server4.0.8", &[INDEX_ACKS, PERSISTED_RANGES]),
+            (json!({}), "4.2.4", &[PERSISTED_RANGES]),
+            (json!({}), "5.0.1", &[]),
+            (json!({}), "6.0.0-M1", &["the gateway is not tested with Pulsar 6.0"]),
             (tuned.clone(), "4.0.8", &[SUBSCRIPTION_EXPIRY]),
             (tuned, "5.0.1", &[]),
             (json!({ INDEX_ACKS: "false" }), "5.0.1", &[INDEX_ACKS]),
             (json!({ UNACKED_PER_CONSUMER: "500" }), "5.0.1", &[UNACKED_PER_CONSUMER]),
             (unlimited, "5.0.1", &[]),
         ] {
-            let found = warnings(&configuration, version);
+            let found = warnings(&from_value(configuration.clone()).unwrap(), version);
             let agree = found.iter().zip(expected).all(|(warning, start)| warning.problem.starts_with(start));
             assert!(agree && found.len() == expected.len(), "{configuration} {version}: {found:?}");
         }

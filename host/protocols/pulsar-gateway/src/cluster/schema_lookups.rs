@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, Once};
-use serde_json::Value;
+use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tracing::warn;
 use weir_model::timestamp;
@@ -169,9 +169,13 @@ impl SchemaLookups {
 
     /// Returns when version 0 was registered. Only the admin API has that time, and older brokers answer 0.
     pub(crate) async fn first_registration(&self, topic: &TopicName) -> Result<Option<u64>, RequestError> {
+        #[derive(Deserialize)]
+        struct Registered {
+            timestamp: u64,
+        }
         let path = format!("schemas/{}/{}/schema/0", topic.namespace(), encode(topic.base().local()));
-        match self.rest.get_path::<Value>(&path, None).await {
-            Ok(schema) => Ok(schema.unwrap_or_default()["timestamp"].as_u64().filter(|millis| *millis > 0)),
+        match self.rest.get_path::<Registered>(&path, None).await {
+            Ok(schema) => Ok(schema.map(|schema| schema.timestamp).filter(|millis| *millis > 0)),
             Err(error) if Rest::is_outage(&error) => Err(error),
             Err(_has_no_access) => Ok(None),
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use reqwest::Method;
 use serde::Deserialize;
-use serde_json::{Value, json};
-use weir_inspect::{Positions, ToolError};
+use serde_json::json;
+use weir_inspect::{Positions, ToolError, TopicStats};
 use weir_types::{MessagePosition, NamespaceName, Position, SeekTo, TopicName};
 
 use super::cursor::InternalStats;
@@ -45,7 +45,7 @@ impl Gateway {
     }
 
     /// Returns Pulsar's statistics of a non-partitioned topic or a partition.
-    pub async fn stats(&self, topic: &TopicName) -> Result<Value, ToolError> {
+    pub async fn stats(&self, topic: &TopicName) -> Result<TopicStats, ToolError> {
         self.rest.get(topic, &["stats"]).await?.ok_or_else(|| ToolError::TopicNotFound(topic.to_string()))
     }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde::de::IgnoredAny;
 use tokio::time::Instant;
-use weir_inspect::NoRetention;
+use weir_inspect::{NoRetention, SubscriptionStats, TopicStats};
 use weir_model::{GatewayStatus, GatewaySubscription};
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
@@ -17,6 +17,7 @@ use crate::Gateway;
 use crate::cluster::broker_settings::{
     self, INDEX_ACKS, PERSISTED_RANGES, Settings, UNACKED_PER_CONSUMER, UNACKED_PER_SUBSCRIPTION,
 };
+use crate::cluster::policies::BrokerConfiguration;
 use crate::cluster::rest::Rest;
 use crate::cluster::side_connection::SideConnection;
 use crate::cluster::{index_acks, until};
@@ -31,12 +32,6 @@ const MAX_EXAMINED: usize = 32;
 /// Time for which the status reuses what it has read.
 const FINDINGS_LIFETIME: Duration = Duration::from_secs(2);
 
-/// The policies of a namespace that replace a broker's setting.
-const OVERRIDES: [(&str, &str); 2] = [
-    ("max_unacked_messages_per_consumer", UNACKED_PER_CONSUMER),
-    ("max_unacked_messages_per_subscription", UNACKED_PER_SUBSCRIPTION),
-];
-
 /// The broker limits that subscriptions have reached.
 #[derive(Default)]
 pub(crate) struct ReachedLimits {
@@ -48,22 +43,23 @@ pub(crate) struct ReachedLimits {
 impl Gateway {
     /// Returns the settings that can stop a filtered consumer of a topic, or of any, each with its remedy.
     pub async fn delivery_warnings(&self, topic: Option<&TopicName>) -> Vec<String> {
-        let policies = async {
-            let path = format!("namespaces/{}", topic?.namespace());
-            optional(self.rest.get_path::<Value>(&path, None)).await.flatten()
-        };
+        let policies = async { optional(self.rest.policies(&topic?.namespace())).await };
         let ((mut configuration, version), policies) = join(self.broker_facts(), policies).await;
         if let Some(topic) = topic
-            && configuration.is_null()
+            && configuration.is_empty()
             && let Ok(credentials) = self.cluster.own_credentials().await
             && let Some(is_on) =
                 optional(index_acks::are_applied(&self.cluster, &credentials, topic, "check")).await
         {
-            configuration[INDEX_ACKS] = is_on.into();
+            configuration.set(INDEX_ACKS, &is_on);
         }
-        for (policy, key) in OVERRIDES {
-            if let Some(limit) = policies.as_ref().and_then(|policies| policies[policy].as_u64()) {
-                configuration[key] = limit.into();
+        let policies = policies.unwrap_or_default();
+        for (key, limit) in [
+            (UNACKED_PER_CONSUMER, policies.max_unacked_messages_per_consumer),
+            (UNACKED_PER_SUBSCRIPTION, policies.max_unacked_messages_per_subscription),
+        ] {
+            if let Some(limit @ 0..) = limit {
+                configuration.set(key, &limit);
             }
         }
         let warnings = broker_settings::warnings(&configuration, &version);
@@ -78,7 +74,7 @@ impl Gateway {
     /// Returns why the cluster's admin API cannot be used at the moment.
     pub async fn admin_outage(&self) -> Option<String> {
         let answer =
-            until(Instant::now() + ADVICE_TIMEOUT, self.rest.get_path::<Value>("clusters", None)).await;
+            until(Instant::now() + ADVICE_TIMEOUT, self.rest.get_path::<IgnoredAny>("clusters", None)).await;
         answer.err().filter(Rest::is_outage).map(|error| error.text)
     }
 
@@ -98,15 +94,15 @@ impl Gateway {
         status
     }
 
-    /// Returns a broker's configuration or null, and its version or an empty string.
-    pub(crate) async fn broker_facts(&self) -> (Value, String) {
-        let configuration = self.rest.get_path::<Value>("brokers/configuration/runtime", None);
+    /// Returns a broker's configuration and its version. Each is empty if it cannot be read.
+    pub(crate) async fn broker_facts(&self) -> (BrokerConfiguration, String) {
+        let configuration = self.rest.broker_configuration();
         let version = async {
             let credentials = self.cluster.own_credentials().await?;
             Ok(SideConnection::to_any(&self.cluster, &credentials).await?.server_version)
         };
         let (configuration, version) = join(optional(configuration), optional(version)).await;
-        (configuration.flatten().filter(Value::is_object).unwrap_or_default(), version.unwrap_or_default())
+        (configuration.unwrap_or_default(), version.unwrap_or_default())
     }
 
     /// Reads the statistics of the connected subscriptions that have rejected the most messages.
@@ -136,10 +132,10 @@ impl Gateway {
         *self.reached_limits.warnings.lock() = warnings;
     }
 
-    async fn subscription_stats(&self, summary: &GatewaySubscription) -> Option<Value> {
+    async fn subscription_stats(&self, summary: &GatewaySubscription) -> Option<SubscriptionStats> {
         let topic = TopicName::new(&summary.topic).ok()?;
-        let mut stats = optional(self.rest.get::<Value>(&topic, &["stats"])).await??;
-        Some(stats.get_mut("subscriptions")?.get_mut(&summary.subscription)?.take())
+        let mut stats = optional(self.rest.get::<TopicStats>(&topic, &["stats"])).await??;
+        stats.subscriptions.remove(&summary.subscription)
     }
 }
 
@@ -149,11 +145,10 @@ async fn optional<T>(request: impl Future<Output = Result<T, RequestError>>) -> 
 }
 
 /// Describes the limits that a subscription has reached, according to Pulsar's statistics of it.
-fn reached_limits(stats: &Value, settings: Settings<'_>) -> Vec<String> {
-    let mut consumers = stats["consumers"].as_array().into_iter().flatten();
+fn reached_limits(stats: &SubscriptionStats, settings: Settings<'_>) -> Vec<String> {
     let blocked = [
-        (UNACKED_PER_CONSUMER, consumers.any(|consumer| consumer["blockedConsumerOnUnackedMsgs"] == true)),
-        (UNACKED_PER_SUBSCRIPTION, stats["blockedSubscriptionOnUnackedMsgs"] == true),
+        (UNACKED_PER_CONSUMER, stats.consumers.iter().any(|consumer| consumer.is_blocked)),
+        (UNACKED_PER_SUBSCRIPTION, stats.is_blocked),
     ];
     let other = if settings.has_index_acks() { String::new() } else { format!(", or set {INDEX_ACKS}=true") };
     let mut warnings = Vec::from_iter(blocked.iter().filter(|(_, is_blocked)| *is_blocked).map(|(key, _)| {
@@ -162,7 +157,7 @@ fn reached_limits(stats: &Value, settings: Settings<'_>) -> Vec<String> {
              batches; raise that limit{other}"
         )
     }));
-    let ranges = stats["nonContiguousDeletedMessagesRanges"].as_u64().unwrap_or_default();
+    let ranges = stats.acknowledged_ranges;
     if let Some(limit) = settings.persisted_ranges().filter(|limit| ranges >= (*limit).max(1)) {
         warnings.push(format!(
             "rejected and acknowledged entries form {ranges} ranges between unacknowledged ones, and the broker saves \

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use weir_inspect::ToolError;
 use weir_pulsar_common::RequestError;
 use weir_types::{Position, TopicName};
 
 use crate::Gateway;
+use crate::cluster::policies::{BrokerConfiguration, CONFIGURATION_PATH, QuotaMap, Retention, StoredQuota};
 use crate::cluster::rest::Rest;
 
 const EVICTION: &str = "consumer_backlog_eviction";
@@ -29,57 +29,6 @@ pub struct BacklogQuotas {
     pub size: Option<BacklogQuota>,
     /// The limit in seconds.
     pub age: Option<BacklogQuota>,
-}
-
-/// Pulsar's `backlogQuotaMap` for one level: a topic, a namespace or the brokers.
-#[derive(Default, Deserialize)]
-struct QuotaMap {
-    destination_storage: Option<StoredQuota>,
-    message_age: Option<StoredQuota>,
-}
-
-/// A limit that is not positive is none.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct StoredQuota {
-    limit_size: i64,
-    limit_time: i64,
-    policy: String,
-}
-
-/// The brokers' default quotas, from their configuration.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct BrokerDefaults {
-    #[serde(rename = "backlogQuotaDefaultLimitBytes")]
-    bytes: String,
-    #[serde(rename = "backlogQuotaDefaultLimitGB")]
-    gigabytes: String,
-    #[serde(rename = "backlogQuotaDefaultLimitSecond")]
-    seconds: String,
-    #[serde(rename = "backlogQuotaDefaultRetentionPolicy")]
-    policy: String,
-}
-
-/// A negative limit is none.
-#[derive(Deserialize)]
-struct Retention {
-    #[serde(rename = "retentionTimeInMinutes")]
-    minutes: i64,
-    #[serde(rename = "retentionSizeInMB")]
-    megabytes: i64,
-}
-
-impl From<BrokerDefaults> for QuotaMap {
-    /// Source: Pulsar `BacklogQuotaManager`.
-    fn from(BrokerDefaults { bytes, gigabytes, seconds, policy }: BrokerDefaults) -> Self {
-        let gigabytes = gigabytes.parse::<f64>().ok().filter(|gigabytes| *gigabytes > 0.0);
-        let limit_size =
-            gigabytes.map(|it| (it * f64::from(1 << 30)) as i64).or(bytes.parse().ok()).unwrap_or(-1);
-        let quota =
-            || StoredQuota { limit_size, limit_time: seconds.parse().unwrap_or(-1), policy: policy.clone() };
-        Self { destination_storage: Some(quota()), message_age: Some(quota()) }
-    }
 }
 
 impl BacklogQuotas {
@@ -116,14 +65,13 @@ impl Gateway {
         let path = format!("namespaces/{}/backlogQuotaMap", topic.namespace());
         let Some(of_namespace) = if_allowed(self.budgeted(&path).await)? else { return Ok(None) };
         let of_topic = if_allowed(budget.spend(self.rest.get(&topic, &["backlogQuotaMap"])).await)?;
-        let of_brokers =
-            match if_allowed(self.budgeted::<BrokerDefaults>("brokers/configuration/runtime").await)? {
-                Some(defaults) => Some(defaults.into()),
-                // Only a superuser may read those. This shows them unless another level sets a quota.
-                None => if_allowed(
-                    budget.spend(self.rest.query(&topic, &["backlogQuotaMap"], "applied=true")).await,
-                )?,
-            };
+        let of_brokers = match if_allowed(self.budgeted::<BrokerConfiguration>(CONFIGURATION_PATH).await)? {
+            Some(defaults) => Some(defaults.into()),
+            // Only a superuser may read those. This shows them unless another level sets a quota.
+            None => {
+                if_allowed(budget.spend(self.rest.query(&topic, &["backlogQuotaMap"], "applied=true")).await)?
+            }
+        };
         Ok(Some(BacklogQuotas::of_levels(&[
             of_topic.unwrap_or_default(),
             of_namespace,
@@ -150,7 +98,9 @@ impl Gateway {
             }
             policy => policy,
         };
-        let Ok(Some(Retention { minutes, megabytes })) = policy else { return false };
+        let Ok(Some(Retention { minutes: Some(minutes), megabytes: Some(megabytes) })) = policy else {
+            return false;
+        };
         if u64::try_from(minutes).is_ok_and(|minutes| minutes.saturating_mul(60) <= age.as_secs()) {
             return false;
         }
@@ -180,7 +130,7 @@ mod tests {
         let of_brokers = || {
             let settings =
                 json!({ "backlogQuotaDefaultLimitGB": "2.0", "backlogQuotaDefaultLimitBytes": "-1" });
-            QuotaMap::from(from_value::<BrokerDefaults>(settings).unwrap())
+            QuotaMap::from(from_value::<BrokerConfiguration>(settings).unwrap())
         };
         let age = Some(BacklogQuota { limit: 60, evicts: false });
         for (namespace, size) in [

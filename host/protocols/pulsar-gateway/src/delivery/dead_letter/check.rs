@@ -39,14 +39,14 @@ async fn problems(rest: &Rest, topic: &TopicName, letters: &TopicName) -> Result
     let (inherited, mut problems) = (Inherited::fetch(rest, topic).await?, Vec::new());
     for policy in &POLICIES {
         if inherited.has(policy)
-            && (inherited.broker["systemTopicEnabled"] == "false"
+            && (inherited.broker.get("systemTopicEnabled") == Some(false)
                 || !is_supported(rest, topic, policy).await?)
         {
             problems.push(format!("may refuse or lose messages: {}", policy.cannot_be_turned_off()));
         }
     }
-    if inherited.namespace["encryption_required"] == true
-        || inherited.broker["encryptionRequireOnProducer"] == "true"
+    if inherited.namespace.encryption_required
+        || inherited.broker.get("encryptionRequireOnProducer") == Some(true)
     {
         problems.push(
             "takes only encrypted messages, because encryption is required; an older, unencrypted message that a \
@@ -54,7 +54,9 @@ async fn problems(rest: &Rest, topic: &TopicName, letters: &TopicName) -> Result
                 .to_owned(),
         );
     }
-    if let Some(limit) = inherited.positive("/max_topics_per_namespace", &["maxTopicsPerNamespace"]) {
+    if let Some(limit) =
+        inherited.positive(inherited.namespace.max_topics_per_namespace, &["maxTopicsPerNamespace"])
+    {
         let path = format!("persistent/{}", topic.namespace());
         let mut topics: Vec<String> = rest.get_path(&path, None).await?.unwrap_or_default();
         let exists =

@@ -17,6 +17,7 @@ use tracing::{debug, warn};
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
 
+use crate::cluster::policies::{BrokerConfiguration, NamespacePolicies};
 use crate::cluster::rest::Rest;
 use crate::cluster::until;
 
@@ -39,8 +40,8 @@ pub(super) struct Policy {
     pub(super) title: &'static str,
     /// The resource below a topic that returns the topic's value.
     pub(super) resource: &'static str,
-    /// The JSON pointer to the value in a namespace's policies.
-    pub(super) in_namespace: &'static str,
+    /// The value in a namespace's policies.
+    in_namespace: fn(&NamespacePolicies) -> Option<i64>,
     /// The broker's keys for the default.
     pub(super) in_broker: &'static [&'static str],
     kind: Kind,
@@ -53,55 +54,57 @@ enum Kind {
     Quota(&'static str),
     /// Is turned off only if it applies.
     Limit,
+    /// The same, for a policy that is on or off.
+    Flag,
 }
 
 pub(super) static POLICIES: [Policy; 8] = [
     Policy {
         title: "message TTL",
         resource: "messageTTL",
-        in_namespace: "/message_ttl_in_seconds",
+        in_namespace: |it| it.message_ttl_in_seconds,
         in_broker: &["ttlDurationDefaultInSeconds"],
         kind: Kind::Expiry,
     },
     Policy {
         title: "subscription expiry",
         resource: "subscriptionExpirationTime",
-        in_namespace: "/subscription_expiration_time_minutes",
+        in_namespace: |it| it.subscription_expiration_time_minutes,
         in_broker: &["subscriptionExpirationTimeMinutes"],
         kind: Kind::Expiry,
     },
     Policy {
         title: "backlog size quota",
         resource: "backlogQuotaMap",
-        in_namespace: "/backlog_quota_map/destination_storage/limitSize",
+        in_namespace: |it| Some(it.backlog_quota_map.destination_storage.as_ref()?.limit_size),
         in_broker: &["backlogQuotaDefaultLimitBytes", "backlogQuotaDefaultLimitGB"],
         kind: Kind::Quota("destination_storage"),
     },
     Policy {
         title: "backlog age quota",
         resource: "backlogQuotaMap",
-        in_namespace: "/backlog_quota_map/message_age/limitTime",
+        in_namespace: |it| Some(it.backlog_quota_map.message_age.as_ref()?.limit_time),
         in_broker: &["backlogQuotaDefaultLimitSecond"],
         kind: Kind::Quota("message_age"),
     },
     Policy {
         title: "producer limit",
         resource: "maxProducers",
-        in_namespace: "/max_producers_per_topic",
+        in_namespace: |it| it.max_producers_per_topic,
         in_broker: &["maxProducersPerTopic"],
         kind: Kind::Limit,
     },
     Policy {
         title: "consumer limit",
         resource: "maxConsumers",
-        in_namespace: "/max_consumers_per_topic",
+        in_namespace: |it| it.max_consumers_per_topic,
         in_broker: &["maxConsumersPerTopic"],
         kind: Kind::Limit,
     },
     Policy {
         title: "subscription limit",
         resource: "maxSubscriptionsPerTopic",
-        in_namespace: "/max_subscriptions_per_topic",
+        in_namespace: |it| it.max_subscriptions_per_topic,
         in_broker: &["maxSubscriptionsPerTopic"],
         kind: Kind::Limit,
     },
@@ -109,45 +112,41 @@ pub(super) static POLICIES: [Policy; 8] = [
     Policy {
         title: "schema enforcement",
         resource: "schemaValidationEnforced",
-        in_namespace: "/schema_validation_enforced",
+        in_namespace: |it| Some(it.schema_validation_enforced.into()),
         in_broker: &[],
-        kind: Kind::Limit,
+        kind: Kind::Flag,
     },
 ];
 
 /// The policies that the topics of a namespace inherit.
 pub(super) struct Inherited {
-    pub(super) namespace: Value,
-    /// The broker's configuration, or null.
-    pub(super) broker: Value,
+    pub(super) namespace: NamespacePolicies,
+    pub(super) broker: BrokerConfiguration,
 }
 
 impl Inherited {
     /// Fails unless the role is an admin of the tenant.
     pub(super) async fn fetch(rest: &Rest, topic: &TopicName) -> Result<Self, RequestError> {
-        let namespace = rest.get_path(&format!("namespaces/{}", topic.namespace()), None).await?;
-        let broker = match rest.get_path("brokers/configuration/runtime", None).await {
+        let namespace = rest.policies(&topic.namespace()).await?;
+        let broker = match rest.broker_configuration().await {
             Ok(broker) => broker,
             Err(error) if Rest::is_outage(&error) && !Rest::is_unknown_route(&error) => return Err(error),
-            Err(_needs_superuser) => None,
+            Err(_needs_superuser) => BrokerConfiguration::default(),
         };
-        Ok(Self { namespace: namespace.unwrap_or_default(), broker: broker.unwrap_or_default() })
+        Ok(Self { namespace, broker })
     }
 
     /// Returns the namespace's value or else the broker's, if it is positive.
-    pub(super) fn positive(&self, in_namespace: &str, in_broker: &[&str]) -> Option<f64> {
-        let positive = |value: &Value| {
-            let number = value.as_f64().or(value.as_bool().map(f64::from));
-            number.or_else(|| value.as_str()?.parse().ok()).filter(|number| *number > 0.0)
-        };
-        match self.namespace.pointer(in_namespace).filter(|value| !value.is_null()) {
-            Some(value) => positive(value),
-            None => in_broker.iter().find_map(|key| positive(&self.broker[key])),
+    pub(super) fn positive(&self, in_namespace: Option<i64>, in_broker: &[&str]) -> Option<f64> {
+        let positive = |number: f64| (number > 0.0).then_some(number);
+        match in_namespace {
+            Some(number) => positive(number as f64),
+            None => in_broker.iter().find_map(|key| positive(self.broker.get(key)?)),
         }
     }
 
     pub(super) fn has(&self, policy: &Policy) -> bool {
-        self.positive(policy.in_namespace, policy.in_broker).is_some()
+        self.positive((policy.in_namespace)(&self.namespace), policy.in_broker).is_some()
     }
 }
 
@@ -230,10 +229,10 @@ async fn exempt(rest: &Rest, topic: &TopicName) -> Result<Pass, RequestError> {
         (Inherited::fetch(rest, topic).await?, Pass { is_settled: true, failure: None });
     for policy in &POLICIES {
         let applies = inherited.has(policy);
-        if !applies && matches!(policy.kind, Kind::Limit) {
+        if !applies && matches!(policy.kind, Kind::Limit | Kind::Flag) {
             continue;
         }
-        let result = policy.turn_off(rest, topic, &inherited).await;
+        let result = policy.turn_off(rest, topic).await;
         if result.as_ref().is_err_and(Rest::is_unknown_route) {
             // This version lacks the route only if Pulsar still answers on others.
             Inherited::fetch(rest, topic).await?;
@@ -267,35 +266,31 @@ impl Policy {
         let own: Value = rest.get(topic, &[self.resource]).await?.unwrap_or_default();
         Ok(match self.kind {
             Kind::Quota(kind) => own.get(kind).is_some(),
-            Kind::Expiry | Kind::Limit => own.is_number() || own == true,
+            Kind::Expiry | Kind::Limit => own.is_number(),
+            Kind::Flag => own == true,
         })
     }
 
     /// Returns whether it has made a change that can be read back.
-    async fn turn_off(
-        &self,
-        rest: &Rest,
-        topic: &TopicName,
-        inherited: &Inherited,
-    ) -> Result<bool, RequestError> {
+    async fn turn_off(&self, rest: &Rest, topic: &TopicName) -> Result<bool, RequestError> {
         if self.is_set(rest, topic).await? {
             return Ok(false);
         }
         let Self { resource, title, .. } = *self;
-        let is_flag = inherited.namespace.pointer(self.in_namespace).is_some_and(Value::is_boolean);
         let (resource, query, body) = match self.kind {
             Kind::Quota(kind) => {
                 let unlimited = json!({ "limitSize": -1, "limitTime": -1, "policy": "producer_exception" });
                 ("backlogQuota", Some(format!("backlogQuotaType={kind}")), Some(unlimited))
             }
             Kind::Expiry => (resource, Some(format!("{resource}=0")), None),
-            Kind::Limit => (resource, None, Some(if is_flag { json!(false) } else { json!(0) })),
+            Kind::Limit => (resource, None, Some(json!(0))),
+            Kind::Flag => (resource, None, Some(json!(false))),
         };
         if !rest.change(Method::POST, topic, &[resource], query.as_deref(), body.as_ref()).await? {
             return Err(RequestError::not_allowed(format!("the cluster has no {title} for this topic")));
         }
         // A flag that is off looks like one that is not set. The only one comes last.
-        if is_flag {
+        if matches!(self.kind, Kind::Flag) {
             return Ok(false);
         }
         let read_back = async {

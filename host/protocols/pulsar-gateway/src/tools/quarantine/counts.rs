@@ -9,11 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
-use weir_inspect::ToolError;
+use weir_inspect::{ToolError, TopicStats};
 use weir_types::TopicName;
 
 use crate::Gateway;
@@ -143,8 +142,9 @@ impl Gateway {
     async fn quarantine_backlog(&self, (topic, subscription): &Key) -> Result<u64, ToolError> {
         let letters = dead_letter::topic_of(topic, subscription)?;
         let letters = dead_letter::stored_in(&letters, self.partitions(&letters).await?);
-        let stats: Value = self.rest.get(&letters, &["stats"]).await?.unwrap_or_default();
-        Ok(stats["subscriptions"][SUBSCRIPTION]["msgBacklog"].as_u64().unwrap_or_default())
+        let stats: Option<TopicStats> = self.rest.get(&letters, &["stats"]).await?;
+        let stats = stats.and_then(|mut stats| stats.subscriptions.remove(SUBSCRIPTION));
+        Ok(stats.map_or(0, |stats| stats.backlog))
     }
 }
 
