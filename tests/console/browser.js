@@ -36,11 +36,12 @@ export async function step(name, body, provoked) {
   );
   try {
     await Promise.race([body(), timeout]);
-    assert.deepEqual(
-      problems.splice(0).filter((problem) => !provoked?.test(problem)),
-      [],
-    );
+    const unexpected = problems.splice(0).filter((problem) => !provoked?.test(problem));
+    assert.equal(unexpected.length, 0, unexpected.join("\n"));
   } catch (error) {
+    // The summary of `tests/steps` repeats the lines that start with this word.
+    const place = error.stack.match(/console\/(?!browser)\w+\.js:\d+/);
+    console.error(`FAILED ${name}, at ${place}\nFAILED ${error.message.replace(/\s+/g, " ")}`);
     console.error(error, problems, page.url(), await page.locator("body").innerText());
     await finish(1);
   }
