@@ -4,10 +4,12 @@
 
 import assert from "node:assert/strict";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { launchBrowser } from "./tools.js";
 import { setup } from "./weir.js";
 
 const TIMEOUT_MS = 60_000;
+const LATE_RESPONSE_MS = 3000;
 const WIDE = { width: 1280, height: 800 };
 const NARROW = { width: 390, height: 800 };
 
@@ -20,7 +22,10 @@ page.on("pageerror", (error) => problems.push(error.stack));
 page.on("console", (message) => {
   if (message.type() === "error") problems.push(`${message.text()} ${message.location().url}`);
 });
+/** The responses to the requests of the current step. */
+const responses = [];
 page.on("request", (request) => {
+  responses.push(request.response().catch(() => null));
   if (![setup.admin, setup.issuer].includes(new URL(request.url()).origin))
     problems.push(`request to ${request.url()}`);
 });
@@ -36,6 +41,8 @@ export async function step(name, body, provoked) {
   );
   try {
     await Promise.race([body(), timeout]);
+    // A late failure must not count for the next step. A request that a reload has cut off may never end.
+    await Promise.race([Promise.all(responses.splice(0)), sleep(LATE_RESPONSE_MS)]);
     const unexpected = problems.splice(0).filter((problem) => !provoked?.test(problem));
     assert.equal(unexpected.length, 0, unexpected.join("\n"));
   } catch (error) {
@@ -62,7 +69,10 @@ export const see = (text, within = page) =>
   within.getByText(text).filter({ visible: true }).first().waitFor();
 export const open = (view, params) => page.goto(`${setup.admin}/#/${view}?${new URLSearchParams(params)}`);
 
+/** Waits for the dialog's preview, which would fail if the change overtook it. */
 export async function confirm(label) {
+  await dialog.waitFor();
+  await dialog.getByRole("progressbar").waitFor({ state: "detached" });
   await button(label, dialog).click();
   await dialog.waitFor({ state: "detached" });
 }

@@ -49,6 +49,7 @@ export async function useForms(namespace, suffix = "") {
       await follow("Settings");
       assert.equal(await field("expression").inputValue(), "key ==");
       await follow("Tables");
+      await page.getByRole("heading", { name: "Tables", exact: true }).waitFor();
       await page.goBack();
       await field("Class").selectOption("weir.Redact");
       await field("Subscription").fill("");
