@@ -77,7 +77,7 @@ pub(crate) struct Filtered {
     pub(super) passed_over: Option<PassedOver>,
     /// The highest epoch in the client's redelivery requests.
     epoch: Option<u64>,
-    /// Whether to ask for the topic's end, so that the next confirmation covers it.
+    /// Whether to ask for the topic's end, so that the next confirmation or the window covers it.
     wants_end: bool,
     /// When to ask the broker for its positions next.
     positions_due: Option<Instant>,
@@ -257,6 +257,7 @@ impl Filtered {
             self.searched = None;
             self.queue.read_ahead(false);
         }
+        self.wants_end |= self.queue.take_end_request();
         if std::mem::take(&mut self.wants_end) || self.surplus.held_until(Instant::now()).is_some() {
             return true;
         }
@@ -289,6 +290,7 @@ impl Filtered {
             Some(position(&response.last_message_id)).filter(|last| last.entry.cast_signed() >= 0);
         if let Some(last) = self.last_entry {
             self.evaluator.topic.record_end(last);
+            self.queue.set_end(last);
             self.confirmation.exists(last, 0, Instant::now());
         }
     }

@@ -10,6 +10,7 @@
 //!   would otherwise complete.
 
 mod arrivals;
+mod backlog;
 mod chunks;
 mod delivery;
 mod failures;
@@ -213,6 +214,7 @@ impl Queue {
     /// Adds an entry from the broker.
     pub(crate) fn receive(&mut self, entry: Received, chunk: Option<Chunk>, form: Form, now: Instant) {
         self.permits.received(entry.charged(), entry.memory());
+        self.permits.backlog.received(entry.position(), entry.charged());
         if self.is_current(entry.position(), now) {
             self.add(entry, chunk, form, now);
         }

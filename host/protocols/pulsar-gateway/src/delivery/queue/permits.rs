@@ -9,8 +9,12 @@
 //!
 //! The gateway also asks for messages that the filters will probably reject, so that it does not wait for the broker after
 //! each. A consumer that has its subscription to itself needs that only with a small receiver queue. On other types, it would
-//! take work from idle consumers, so it is only for a client that keeps up, and whose permits cover few batches.
+//! take work from idle consumers, so it is only for a client that keeps up, whose permits cover few batches, and that has a
+//! [backlog](Backlog).
 
+use weir_types::Position;
+
+use super::backlog::Backlog;
 use super::{Dispatch, Queue};
 use crate::delivery::memory::Shortage;
 use crate::stream::BACKED_UP_BYTES;
@@ -54,7 +58,7 @@ pub(super) enum Scan {
     None,
     /// By [`MAX_SCAN_AHEAD`].
     Little,
-    /// So that the accepted messages match the permits, up to [`BROKER_READ_ENTRIES`].
+    /// So that the accepted messages match the permits, up to [`BROKER_READ_ENTRIES`] and half of its [`Backlog`].
     ByPassRate,
 }
 
@@ -93,6 +97,7 @@ pub(super) struct Permits {
     largest: i64,
     /// Whether the client has granted permits while it still had some, and has not run out since.
     keeps_up: bool,
+    pub(super) backlog: Backlog,
     /// Whether some of the messages that are held or on their way were asked for beyond the client's permits.
     pub(super) has_scanned_ahead: bool,
     has_advised: bool,
@@ -149,6 +154,18 @@ impl Queue {
         }
     }
 
+    /// Returns, now and then, that the topic's [end](Self::set_end) could widen the window.
+    pub(crate) fn take_end_request(&mut self) -> bool {
+        std::mem::take(&mut self.permits.backlog.is_end_due)
+            && matches!(self.scan(), Scan::ByPassRate)
+            && self.permits.widest_window() > self.permits.client
+    }
+
+    /// Tells the queue the topic's last entry.
+    pub(crate) fn set_end(&mut self, end: Position) {
+        self.permits.backlog.end = Some(end);
+    }
+
     /// Returns whether the messages that were read ahead have turned out too large to wait for the client's permits.
     pub(super) fn has_scanned_too_far(&self) -> bool {
         let divisor = if self.shortage == Shortage::Total { WINDOW_DIVISOR } else { 1 };
@@ -203,6 +220,7 @@ impl Permits {
             accepted: 0,
             largest: relayed,
             keeps_up: false,
+            backlog: Backlog::default(),
             has_scanned_ahead: false,
             has_advised: false,
         }
@@ -254,18 +272,25 @@ impl Permits {
         self.keeps_up &= self.client > 0;
     }
 
+    /// Returns the number of stored messages for each accepted one.
+    fn stored_each(&self) -> i64 {
+        (self.decided / self.accepted.max(1)).max(1)
+    }
+
+    /// Returns the window of a shared subscription's consumer within a long backlog.
+    fn widest_window(&self) -> i64 {
+        let one_read = (BROKER_READ_ENTRIES * self.entry_messages).min(MAX_SHARED_WINDOW);
+        self.client.saturating_mul(self.stored_each().min(MAX_WINDOW_FACTOR)).min(one_read)
+    }
+
     /// Returns how many messages to ask for beyond the `needed` ones.
     fn ahead(&self, scan: Scan, needed: i64) -> i64 {
-        let stored_each = (self.decided / self.accepted.max(1)).max(1);
         match scan {
             Scan::None => 0,
-            Scan::Little => {
-                needed.saturating_mul(stored_each - 1).min((MAX_SCAN_AHEAD / self.entry_messages).max(1))
-            }
-            Scan::ByPassRate => {
-                let one_read = (BROKER_READ_ENTRIES * self.entry_messages).min(MAX_SHARED_WINDOW);
-                self.client.saturating_mul(stored_each.min(MAX_WINDOW_FACTOR)).min(one_read) - self.client
-            }
+            Scan::Little => needed
+                .saturating_mul(self.stored_each() - 1)
+                .min((MAX_SCAN_AHEAD / self.entry_messages).max(1)),
+            Scan::ByPassRate => self.widest_window().min(self.backlog.expected() / 2) - self.client,
         }
     }
 

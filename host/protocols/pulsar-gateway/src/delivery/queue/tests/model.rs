@@ -555,7 +555,10 @@ impl World {
             queue.retry_now(self.now);
             self.report(Event::FiltersChanged(self.circumstances()));
         } else if self.setting.is_bound || self.connection.may_hold_rewritten {
-            self.connection.queue = Some(Queue::new(rules(self.case.dispatch), self.broker_permits));
+            let queue =
+                self.connection.queue.insert(Queue::new(rules(self.case.dispatch), self.broker_permits));
+            // The cases are too short for a wide window otherwise.
+            queue.set_end(Position::MAX);
             self.report(Event::Filtered(self.circumstances()));
         }
         let Connection { acks, queue: Some(queue), .. } = &mut self.connection else { return };

@@ -2,15 +2,19 @@
 
 use std::time::Instant;
 
-use super::{Dispatch, Fate, Queue, REWRITTEN, Rules, batch, evaluate, received, rules};
+use super::{Dispatch, Fate, Queue, REWRITTEN, Rules, at, batch, evaluate, received, rules};
 
 const RECEIVER_QUEUE: u32 = 100;
 
-/// A consumer, and a broker with an endless backlog in batches of `batch` messages.
+/// A consumer, and a broker with a backlog in batches of `batch` messages.
 struct Scan {
     queue: Queue,
     batch: u8,
+    /// The position of the last entry sent, and of the last one stored.
     entries: usize,
+    end: usize,
+    /// The consumers that take turns.
+    consumers: usize,
     broker_permits: i64,
     delivered: u32,
 }
@@ -19,20 +23,23 @@ impl Scan {
     fn new(rules: Rules, receiver_queue: u32) -> Self {
         let mut queue = Queue::new(rules, 0);
         queue.grant(receiver_queue);
-        Self { queue, batch: 10, entries: 0, broker_permits: 0, delivered: 0 }
+        Self { queue, batch: 10, entries: 0, end: 1_000_000, consumers: 1, broker_permits: 0, delivered: 0 }
     }
 
     /// Lets the broker send one batch if it may, and returns whether it has. The filters accept `accepted` of ten messages.
     fn step(&mut self, accepted: usize) -> bool {
         let now = Instant::now();
+        if self.queue.take_end_request() {
+            self.queue.set_end(at(self.end));
+        }
         self.broker_permits += i64::from(self.queue.output(now).permits);
-        if self.broker_permits <= 0 {
+        if self.broker_permits <= 0 || self.entries + self.consumers > self.end {
             return false;
         }
         let (first, size) = (self.entries * usize::from(self.batch), usize::from(self.batch));
         let fate = |number| if number % 10 < accepted { Fate::Accept } else { Fate::Reject };
         let fates = Vec::from_iter((first..first + size).map(fate));
-        self.entries += 1;
+        self.entries += self.consumers;
         self.broker_permits -= i64::from(self.batch);
         self.queue.receive(received(self.entries, &batch(&fates), Vec::new()), None, REWRITTEN, now);
         evaluate(&mut self.queue, now);
@@ -44,12 +51,13 @@ impl Scan {
         true
     }
 
-    /// Runs a client that takes every message at once. Returns the most permits that the broker has had.
+    /// Runs a client that takes every message at once, for up to 1,000 entries. Returns the most permits that the broker has had.
     fn run_fast(&mut self, accepted: usize, receiver_queue: u32) -> i64 {
         let mut largest = 0;
-        // With a tenth accepted, the client grants permits halfway.
-        for _ in 0..10 * receiver_queue / u32::from(self.batch) {
-            assert!(self.step(accepted));
+        for _ in 0..1000 {
+            if !self.step(accepted) {
+                break;
+            }
             largest = largest.max(self.broker_permits + i64::from(self.batch));
             if self.delivered >= receiver_queue / 2 {
                 self.queue.grant(std::mem::take(&mut self.delivered));
@@ -115,4 +123,18 @@ fn jump_of_the_pass_rate_stays_within_the_window_and_keeps_the_connection() {
     let held = scan.stall(10);
     assert!((200..=1050).contains(&held), "{held}");
     assert!(!scan.queue.has_discarded && !scan.queue.must_reconnect());
+}
+
+#[test]
+fn wide_window_ends_with_the_backlog() {
+    // A short backlog, or a quiet topic, gives none at all.
+    for (end, consumers, is_widened) in [(950, 1, true), (7600, 8, true), (110, 1, false)] {
+        let mut scan = Scan { end, consumers, ..Scan::new(rules(Dispatch::Shared), RECEIVER_QUEUE) };
+        let window = scan.run_fast(1, RECEIVER_QUEUE);
+        assert_eq!((scan.entries, window > i64::from(RECEIVER_QUEUE)), (end, is_widened), "{window}");
+        scan.end = 1_000_000;
+        scan.delivered = 0;
+        let held = scan.stall(10);
+        assert!(held <= i64::from(RECEIVER_QUEUE), "{held} of a burst after {end} entries");
+    }
 }
