@@ -188,6 +188,9 @@ await step(
     await see(crcOf("late-flights"), row("demo.LateFlights"));
     await see("lister in use", row("weir.PropertyEquality"));
     await look("extensions");
+    await dropFile(Buffer.from("one"), Buffer.from("two"));
+    await see("Drop one file at a time", dialog);
+    await confirm("Close");
     await dropFile(Buffer.from("not a component"));
     await button("Upload").click();
     await see(/component/, dialog.getByRole("alert"));
@@ -254,6 +257,13 @@ await step("configure a lister, and list as a client", async () => {
   await see("This client gets 2 topics");
   await row("sensor-12").waitFor();
   await look("listing");
+  await field("Client version").fill("Pulsar-Java-v4.1.1");
+  await button("List topics").click();
+  await see("sends no properties with a listing");
+  await see("This client gets 15 topics");
+  await field("Pattern").fill("sensor.*");
+  await button("List topics").click();
+  await see("public/default/sensor.*");
   await follow("demo.TenantLister");
   await see("lister in use", region("Details"));
   await follow("Extensions");
@@ -374,6 +384,14 @@ await step("open the class that a group has uploaded", async () => {
   await page.goBack();
 });
 
+await step("a group's card shows why its consumer is refused", async () => {
+  const source = join(setup.plugins, "../Legacy.java");
+  rocketmq("consume", "Orders", "refused", "CLASS", "shop.Legacy", `source=${source}`, "quick");
+  await follow("RocketMQ groups");
+  await see("a consumer was refused", region("Orders@refused"));
+  await page.goBack();
+});
+
 await step("a group's card and the removal of its class name the binding that would take over", async () => {
   await bindCel({ group: "Orders@audit" }, "true");
   await see("takes the place of the group's binding (weir.Cel)", region("Orders@audit"));
@@ -418,8 +436,25 @@ await step(
     await see("Cannot reach weir");
     await page.context().setOffline(false);
     await page.getByRole("alert").waitFor({ state: "detached" });
+    await page.context().setOffline(true);
+    await open("listing");
+    await see("Cannot show this page");
+    await page.context().setOffline(false);
+    await region("Lister in use").waitFor();
   },
   /ERR_INTERNET_DISCONNECTED/,
+);
+
+await step(
+  "a token that weir no longer accepts ends the session",
+  async () => {
+    await open("bindings");
+    await page.evaluate(() => sessionStorage.setItem("weir.token", "the-token-of-an-earlier-start"));
+    await see("weir no longer accepts your credentials");
+    await signIn(setup.token);
+    await button("Menu").waitFor();
+  },
+  /status of 401/,
 );
 
 await finish();

@@ -21,6 +21,7 @@ await step(
   "a change fails for an unreachable instance",
   async () => {
     await see("unreachable: no report for", region("Gateway"));
+    await see(`weir gateway forget ${setup.vanished}`, region("Needs attention").locator("li").first());
     await open("extensions");
     await dropFile(readFileSync(guestPath("region")));
     await button("Upload", dialog).click();

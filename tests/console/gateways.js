@@ -18,7 +18,7 @@ await step("pause, roll back with recovery, and resume", async () => {
   await publish(topic, numbered(1, 2, 3, 4));
   await receives(numbered(4));
   await open("topic", { topic });
-  await see("Backlog 0", card);
+  await see("Backlog 0 entries", card);
   await see("counts of this instance only", card);
   await button("Pause", card).click();
   await confirm("Pause");

@@ -21,14 +21,18 @@ import { MARKUP, bindings, guestPath, numbered, publish, register, rest, subscri
 export const SUBSCRIPTION = "<i id=injected>audit";
 export const TOPIC = "<img id=injected src=x>orders";
 
-export async function dropFile(bytes) {
-  const dataTransfer = await page.evaluateHandle((base64) => {
-    const transfer = new DataTransfer();
-    transfer.items.add(
-      new File([Uint8Array.from(atob(base64), (char) => char.charCodeAt(0))], "filter.wasm"),
-    );
-    return transfer;
-  }, bytes.toString("base64"));
+export async function dropFile(...files) {
+  const dataTransfer = await page.evaluateHandle(
+    (all) => {
+      const transfer = new DataTransfer();
+      for (const base64 of all)
+        transfer.items.add(
+          new File([Uint8Array.from(atob(base64), (char) => char.charCodeAt(0))], "filter.wasm"),
+        );
+      return transfer;
+    },
+    files.map((bytes) => bytes.toString("base64")),
+  );
   await page.getByText("Drop an extension here").dispatchEvent("drop", { dataTransfer });
 }
 

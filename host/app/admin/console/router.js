@@ -1,10 +1,11 @@
 // Maps addresses to views, and moves the focus when the view changes.
 
+import { isUnreachable } from "./lib/api.js";
 import { fill } from "./lib/dom.js";
 import { forgetForms, navigateDraft } from "./lib/draft.js";
 import { currentRoute, href } from "./lib/links.js";
 import { empty, failure, heading, link } from "./ui/content.js";
-import { loading } from "./ui/live.js";
+import { REFRESH_MS, loading } from "./ui/live.js";
 import { auditView } from "./views/audit.js";
 import { bindingView } from "./views/binding.js";
 import { bindingsView } from "./views/bindings.js";
@@ -39,14 +40,16 @@ const VIEWS = {
 };
 
 /** @param {Page} page
- * @param {Rates} rates */
-async function render(page, rates) {
+ * @param {Rates} rates
+ * @param {() => unknown} retry */
+async function render(page, rates, retry) {
   const [name] = page.path.split("/");
   const home = link("Go to the overview", href(""));
   if (!Object.hasOwn(VIEWS, name)) return empty("search", "There is no such page", home);
   try {
     return await VIEWS[name](page, rates);
   } catch (error) {
+    if (isUnreachable(error)) setTimeout(() => page.signal.aborted || retry(), REFRESH_MS);
     return [heading("Cannot show this page", home), failure(error)];
   }
 }
@@ -67,7 +70,7 @@ export function route(main, session, lifetime, rates) {
     const focused = document.activeElement?.getAttribute("data-focus") ?? "";
     for (const dialog of document.querySelectorAll("dialog")) dialog.close();
     fill(main, loading());
-    const content = await render({ ...currentRoute(), session, signal }, rates);
+    const content = await render({ ...currentRoute(), session, signal }, rates, show);
     if (signal.aborted) return;
     fill(main, content);
     document.title = `${main.querySelector("h1")?.textContent ?? "Console"} · weir`;

@@ -49,6 +49,9 @@ export function sidebar(session, signal, rates, switchUser) {
   markCurrent();
   addEventListener("hashchange", markCurrent, { signal });
   void poll(signal, REFRESH_MS, async () => {
+    // Most routes answer a wrong admin token as if there were none. This one refuses it, which ends the session.
+    if (session.authentication === "admin-token" && token.get())
+      await get("session", {}, signal).catch(() => null);
     const overview = await get("overview", {}, signal).catch(() => null);
     if (!overview) return patch(health, legend("bad", "Unreachable"));
     rates.record(overview);

@@ -402,7 +402,7 @@ interface TableRead {
 
 interface LookupTable {
   name: string;
-  active: { sha256: string; rows: number; columns: string[] };
+  active: { sha256: string; rows: number; columns: string[]; since: number };
   previous: { sha256: string; rows: number }[];
   "renewed-at": number;
   "max-age": number | null;

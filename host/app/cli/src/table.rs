@@ -197,7 +197,7 @@ fn describe_change(outcome: &str, TableDetails { name, active, .. }: &TableDetai
 }
 
 fn print_list(TableList { tables, .. }: &TableList) {
-    let mut list = output::Table::new(&["table", "rows", "key", "version", "last put", "max age", "status"]);
+    let mut list = output::Table::new(&["table", "rows", "key", "version", "renewed", "max age", "status"]);
     for TableDetails { name, active, renewed_at, max_age, problem, .. } in tables {
         list.row([
             name.clone(),
@@ -224,7 +224,7 @@ fn print_details(table: &TableDetails) {
         ("columns", table.active.columns.join(", ")),
         ("memory", output::format_size(table.memory)),
         ("lookups", format!("{} on this instance", describe_lookups(table.lookups))),
-        ("last put", output::format_time(table.renewed_at)),
+        ("renewed", output::format_time(table.renewed_at)),
         ("max age", output::or_dash(&table.max_age.map(format_max_age).unwrap_or_default())),
     ]);
     details.pairs(table.used_by.iter().map(|place| ("used by", place.clone())));

@@ -229,7 +229,9 @@ fn summarize(change: &mut ListingChange) {
         _ => format!("lose {lost} of their {topics}, and gain {gained}"),
     };
     change.summary = match compared {
-        0 => "no recent or simulated client gets a topic, before or after the change".to_owned(),
+        0 => "nothing could be compared, because weir has seen no client that gets a topic before or after the change, and \
+              could simulate none"
+            .to_owned(),
         _ => format!("{clients} {effect} ({listings} compared)"),
     };
     if change.loses_most() {

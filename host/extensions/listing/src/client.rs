@@ -23,6 +23,12 @@ impl Client {
         self.lists_with_consumer_properties()
     }
 
+    /// Returns whether the client library is known to send no properties with listings: Java before 4.2.0, and C++.
+    pub fn never_sends_properties(&self) -> bool {
+        ["Pulsar-Java-v", "Pulsar-CPP"].iter().any(|name| self.version.starts_with(name))
+            && !self.can_send_properties()
+    }
+
     /// Returns whether the client library lists a pattern with all properties of its consumer: Java from 4.2.0.
     pub(crate) fn lists_with_consumer_properties(&self) -> bool {
         let Some(version) = self.version.strip_prefix("Pulsar-Java-v") else { return false };

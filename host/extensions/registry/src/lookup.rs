@@ -50,7 +50,7 @@ impl TableEntry {
                 SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(*renewed_at),
             );
             return Err(reason!(
-                "the table {name} was last put at {renewed}, and its maximum age is {}; {}",
+                "the table {name} was last put or rolled back at {renewed}, and its maximum age is {}; {}",
                 humantime::format_duration(max_age),
                 Remedy::RenewTable(name.to_string())
             ));

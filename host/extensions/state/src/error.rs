@@ -55,7 +55,7 @@ pub(crate) enum StateError {
 }
 
 /// Returns the command that removes an instance from the list. Any writer of the store can choose the name.
-pub(crate) fn forget_command(instance: &str) -> ShellCommand {
+pub fn forget_command(instance: &str) -> ShellCommand {
     ShellCommand::new("weir gateway forget").arg(instance)
 }
 

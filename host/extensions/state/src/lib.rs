@@ -77,7 +77,7 @@ mod tests;
 pub use adoption::Directories;
 pub use assessment::{Failure, describe_failures};
 pub use confirmation::Needed;
-pub use error::reports_loss;
+pub use error::{forget_command, reports_loss};
 pub use facts::{Mark, Record};
 pub use handle::SharedState;
 pub use init::init;

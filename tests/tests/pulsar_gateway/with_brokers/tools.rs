@@ -339,6 +339,9 @@ fn why_combines_this_instance_with_the_cluster() {
     check_fails(weir, &[&why[..], &["999999999:0"]].concat(), "its last message is");
     check_fails(weir, &["message", "why", &topic, &ids[0], "-s", "typo"], "subscription typo does not exist");
     assert_eq!(json(weir, &[&why[..], &["0:999999"]].concat())["stored"], false);
+    let parts = setup.topic("parts");
+    let _ = setup.cluster.call("PUT", &format!("{}/partitions", topic_path(&parts)), &json!(2)).ok();
+    check_fails(weir, &["message", "why", &parts, "1:0", "-s", "s"], "expected ledger:entry:partition");
 
     weir.bind(&topic, subscription, "demo.Missing", &Value::Null, "withhold");
     let held = setup.publish(&topic, "1", "do", &["accept"]);

@@ -21,6 +21,13 @@ export class ApiError extends Error {
   }
 }
 
+class ConnectionError extends Error {}
+
+/** Returns whether weir is down or starting, so that repeating a request can help.
+ * @param {unknown} error */
+export const isUnreachable = (error) =>
+  error instanceof ConnectionError || (error instanceof ApiError && [502, 503].includes(error.status));
+
 export const token = {
   get: () => sessionStorage.getItem(TOKEN_KEY),
   /** @param {string} value
@@ -59,7 +66,7 @@ async function request(path, query, options) {
     headers,
     cache: "no-store",
   }).catch((cause) => {
-    throw new Error("Cannot reach weir. Check that it is running.", { cause });
+    throw new ConnectionError("Cannot reach weir. Check that it is running.", { cause });
   });
   const warning = response.headers.get("Weir-Warning");
   if (warning) events.dispatchEvent(new CustomEvent("warning", { detail: warning }));

@@ -108,7 +108,7 @@ export function chainDiagram({ messages, accepted }, steps) {
       h(
         "div",
         "",
-        passRate(step.recent ?? step, step.recent ? " pass lately" : " pass"),
+        step.recent && step.messages ? passRate(step.recent, " pass lately") : passRate(step, " pass"),
         h(
           "small",
           "row",
@@ -150,6 +150,8 @@ export function chainCard(session, title, consumer, { target, badges, links, dis
     : target.group
       ? "No class filter."
       : "No filters. Consumers get every message.";
+  // Pulsar counts a batch as one.
+  const unit = session.mode === "gateway" && !target.group && (backlog === 1 ? " entry" : " entries");
   const isBound = binding || displaced;
   const action = isViewer(session) ? isBound && "Show binding" : isBound ? "Edit binding" : "Bind a filter";
   return card(
@@ -157,7 +159,7 @@ export function chainCard(session, title, consumer, { target, badges, links, dis
     [
       paused && badge("paused", "warn"),
       badges,
-      backlog !== null && h("span", "", "Backlog ", h("b", "", count(backlog))),
+      backlog !== null && h("span", "", "Backlog ", h("b", "", count(backlog)), unit),
     ],
     (paused || chain || attention.length > 0) &&
       padded(

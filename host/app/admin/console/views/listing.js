@@ -75,9 +75,13 @@ async function result(page, namespace) {
         empty(
           "listing",
           "No topics for this client",
-          "Compare its properties with those of the ",
-          link("topics", href("topics", { namespace })),
-          ".",
+          pattern && !pattern.includes("/")
+            ? `A pattern must match the full name, as ${namespace}/${pattern} does.`
+            : [
+                "Compare its properties with those of the ",
+                link("topics", href("topics", { namespace })),
+                ".",
+              ],
         ),
       render: (rows) =>
         table(rows, String, [["Topic", (topic) => link(topic, href("topic", { topic: baseTopic(topic) }))]]),

@@ -13,6 +13,7 @@ import { updating } from "../ui/live.js";
 
 /** @type {Record<string, [string, Tone]>} */
 const KINDS = {
+  "unreachable-instance": ["Unreachable", "bad"],
   paused: ["Paused", "bad"],
   "unusable-table": ["Unusable table", "bad"],
   "rejects-all": ["Rejects everything", "bad"],

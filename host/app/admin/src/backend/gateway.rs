@@ -215,10 +215,16 @@ impl Backend for GatewayBackend {
         reevaluate: bool,
     ) -> BoxFuture<'a, ApiResult<(TopicName, Position, Diagnosis)>> {
         Box::pin(async move {
-            let (topic, position) = (message.topic_in_cluster(topic)?, message.position);
+            let (partition, position) = (message.topic_in_cluster(topic)?, message.position);
             let diagnosis =
-                self.0.diagnose(&topic, subscription, (position, message.index), reevaluate).await?;
-            Ok((topic, position, diagnosis))
+                self.0.diagnose(&partition, subscription, (position, message.index), reevaluate).await;
+            // The cluster gives the same answer for the name of a partitioned topic.
+            if matches!(diagnosis, Err(ToolError::TopicNotFound(_)))
+                && let Ok(count @ Some(_)) = self.0.partitions(topic).await
+            {
+                message.topic_among(topic, count)?;
+            }
+            Ok((partition, position, diagnosis?))
         })
     }
 

@@ -58,7 +58,7 @@ struct GroupRow {
     /// The classes of the group's binding, if the consumers' own class takes its place.
     #[serde(rename = "displaced-classes")]
     displaced_classes: Vec<String>,
-    /// Its pauses, on any instance.
+    /// Its pauses and refused consumers, on any instance.
     attention: Vec<Attention>,
 }
 
@@ -68,10 +68,12 @@ async fn list(
     QueryParams(GroupSearch { search, offset, limit }): QueryParams<GroupSearch>,
 ) -> ApiResult<Json<GroupPage>> {
     let page = Page::new(search, offset, limit)?;
-    let is_pause = |item: &Attention| item.kind == AttentionKind::Paused && item.group.is_some();
-    let mut pauses = BTreeMap::<String, Vec<Attention>>::new();
-    for item in attention::find(&access, is_pause).await?.1 {
-        pauses.entry(item.group.clone().unwrap_or_default()).or_default().push(item);
+    let is_shown = |item: &Attention| {
+        matches!(item.kind, AttentionKind::Paused | AttentionKind::RefusedConsumer) && item.group.is_some()
+    };
+    let mut items = BTreeMap::<String, Vec<Attention>>::new();
+    for item in attention::find(&access, is_shown).await?.1 {
+        items.entry(item.group.clone().unwrap_or_default()).or_default().push(item);
     }
     blocking(&admin, move |_| {
         let bindings = &access.admin.bindings;
@@ -83,7 +85,7 @@ async fn list(
                 activity.into_iter().flat_map(|it| it.filters).chain(bound(name).unwrap_or_default());
             filters.fold(name.clone(), |text, filter| format!("{text} {}", filter.class))
         };
-        let mut groups = BTreeMap::from_iter(pauses.keys().map(|name| (name.clone(), None)));
+        let mut groups = BTreeMap::from_iter(items.keys().map(|name| (name.clone(), None)));
         groups.extend(backlogs(&access.admin));
         let (total, found) = page.select(groups.into_iter(), text);
         let row = |(name, backlog): (String, _)| {
@@ -96,8 +98,9 @@ async fn list(
                 access.screen_pause(Some(own.code), &mut own.reason);
                 (own.reason, Some(own.code))
             });
-            let attention = pauses.get(&name).cloned().unwrap_or_default();
-            let pause = pause.or_else(|| attention.first().map(|it| (it.reason_on(&access.admin), it.code)));
+            let attention = items.get(&name).cloned().unwrap_or_default();
+            let elsewhere = attention.iter().find(|item| item.kind == AttentionKind::Paused);
+            let pause = pause.or_else(|| elsewhere.map(|it| (it.reason_on(&access.admin), it.code)));
             Some(GroupRow {
                 topic: topic.to_owned(),
                 group: group.to_owned(),

@@ -8,6 +8,7 @@ use serde::Serialize;
 use weir_filter::chain::add_counts;
 use weir_model::{VerdictCounts, build_label, timestamp};
 use weir_registry::{ExtensionInfo, RolledBackVersion};
+use weir_state::{SharedState, forget_command};
 
 use crate::blocking::blocking;
 use crate::http::access::Access;
@@ -53,6 +54,7 @@ async fn overview(access: Access) -> ApiResult<Json<Overview>> {
         access.screen(&mut rollback.reason);
         items.push(rollback);
     }
+    items.extend(access.admin.shared_state.iter().flat_map(SharedState::lost_peers).map(unreachable));
     let mut items = access.own(items, Attention::tenant).await?;
     let (mut counts, mut filtered_subscriptions) = (VerdictCounts::default(), 0);
     let tenants =
@@ -84,6 +86,16 @@ async fn overview(access: Access) -> ApiResult<Json<Overview>> {
         attention: kinds.flat_map(|kind| kind.iter().take(MAX_ITEMS_PER_KIND)).cloned().collect(),
         attention_total: items.len(),
     }))
+}
+
+fn unreachable(instance: String) -> Attention {
+    let reason = "it does not report, and may still filter, so no change can be confirmed; restart it, or forget it if it \
+                  has stopped";
+    Attention {
+        command: Some(forget_command(&instance).to_string()),
+        instance: Some(instance),
+        ..Attention::new(AttentionKind::UnreachableInstance, reason.to_owned())
+    }
 }
 
 fn rollbacks(info: &ExtensionInfo) -> impl Iterator<Item = Attention> {

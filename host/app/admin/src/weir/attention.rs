@@ -35,6 +35,7 @@ const MAX_REUSE: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum AttentionKind {
+    UnreachableInstance,
     #[default]
     Paused,
     UnusableTable,

@@ -156,11 +156,18 @@ async fn preview(
     /// No real connection has this id.
     const CONNECTION: u64 = u64::MAX - 1;
     let (admin, limit) = (&access.admin, check_limit(params.limit, DEFAULT_LIMIT, MAX_LIMIT)?);
-    let properties = properties::parse(&params.properties).map_err(ApiError::bad_request)?;
+    let mut properties = properties::parse(&params.properties).map_err(ApiError::bad_request)?;
     require_namespace(admin, &namespace)?;
     let mut warnings = Vec::from_iter(role_warning(&access, params.role.as_deref(), &namespace).await?);
     let role = params.role.map(Into::into);
     let client = Client { connection: CONNECTION, peer: String::new(), version: params.client_version, role };
+    if client.never_sends_properties() && !properties.is_empty() {
+        properties.clear();
+        warnings.push(format!(
+            "{:.100} sends no properties with a listing, so they are left out; listing.rules can supply some",
+            client.version
+        ));
+    }
     let request = ListRequest { namespace, mode: Mode::Persistent, properties, role: client.role.clone() };
     let query = admin
         .listing

@@ -101,10 +101,11 @@ export function rollBack(extension, panel) {
 
 /** @param {Extension} extension */
 export function remove(extension) {
-  const { class: name, scope } = extension;
+  const { class: name, scope, form } = extension;
+  const again = form === "native" ? "put its file into the plugin directory" : "upload it";
   const text = scope
     ? `This removes the registration of ${scope}. Its running consumers register it again.`
-    : "Its previous versions and its candidate are removed too. To use it again, you must upload it again.";
+    : `Its previous versions and its candidate are removed too. To use it again, ${again} again.`;
   return ask(
     extension,
     { change: "remove", title: `Remove ${name}?`, label: "Remove", text },

@@ -6,7 +6,7 @@ import { bytes } from "../../lib/format.js";
 import { go, href } from "../../lib/links.js";
 import { code, facts } from "../../ui/content.js";
 import { button, field, input, override, select } from "../../ui/controls.js";
-import { confirm } from "../../ui/dialogs.js";
+import { confirm, dialog } from "../../ui/dialogs.js";
 import { icon } from "../../ui/icons.js";
 import { suggesting } from "../../ui/pickers.js";
 import { jsonEditor } from "../../ui/schema-form.js";
@@ -107,8 +107,10 @@ export function dropZone({ session, signal }, destination = {}) {
     if (!event.dataTransfer?.types.includes("Files") || document.querySelector("dialog")) return;
     event.preventDefault();
     zone.classList.toggle("over", event.type === "dragover");
-    const [file] = event.dataTransfer.files;
-    if (event.type === "drop" && file) void upload(session, destination, file);
+    const [file, ...more] = event.dataTransfer.files;
+    if (event.type !== "drop" || !file) return;
+    if (more.length) dialog("Nothing was uploaded", h("p", "", "Drop one file at a time."));
+    else void upload(session, destination, file);
   }
 
   for (const type of /** @type {const} */ (["dragover", "dragleave", "drop"]))

@@ -39,9 +39,11 @@ const verdictOf = (trace) =>
 /** @param {Trace} trace */
 function decidedBy({ filters }) {
   const objector = filters.find(({ said }) => said !== "accepted" && said !== "not-asked");
-  const names = (objector ? [objector] : filters).map(
-    (it) => it.class + (it.required ? ` (required: ${it.required})` : ""),
-  );
+  const names = (objector ? [objector] : filters).map((it) => {
+    const hasTwin = filters.some((other) => other !== it && other.class === it.class);
+    const place = hasTwin ? `Filter ${filters.indexOf(it) + 1}: ` : "";
+    return place + it.class + (it.required ? ` (required: ${it.required})` : "");
+  });
   return names.join(" → ");
 }
 
