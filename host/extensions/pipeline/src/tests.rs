@@ -200,7 +200,8 @@ fn start_with(
     topic: TopicName,
     first: impl FnOnce(Job<'_, Recorder>, Option<&Pinned>) -> BatchResult<usize> + Send + 'static,
 ) -> Finished {
-    let chain = bindings.chain(&topic, "s").map(|chain| chain.pin());
+    let chain = bindings.chain_to_deliver(&topic, ("s", true), &bindings.policy(&topic, None), None);
+    let chain = chain.map(|chain| chain.pin());
     let context = SubscriptionContext {
         topic,
         subscription: Some("s".into()),
