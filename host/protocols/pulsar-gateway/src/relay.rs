@@ -107,7 +107,8 @@ pub(super) struct Relay {
     admitting: HashMap<u64, (Consumer, HeldFrame)>,
     /// The admissions that wait for the gateway's own lookups, by the ids of those.
     permissions: HashMap<u64, oneshot::Sender<Result<(), RequestError>>>,
-    consumers: HashMap<u64, Consumer>,
+    /// Boxed, because up to half of the slots are empty.
+    consumers: HashMap<u64, Box<Consumer>>,
     stray_acks: StrayAcks,
     seeks: Seeks,
     /// The filtered consumers that may have something to do.

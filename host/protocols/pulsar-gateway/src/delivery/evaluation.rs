@@ -1,4 +1,7 @@
 //! Evaluation of a consumer's entries on the filter workers.
+//!
+//! A future that can ask the cluster takes over ten kilobytes. Each is boxed, so that a job without one stays small, because
+//! all consumers of a topic have a job at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,7 +108,7 @@ impl Evaluator {
     /// Returns the properties that the cluster stores with the subscription. A consumer need not repeat them.
     async fn stored_properties(&self) -> Result<Properties, RequestError> {
         match &self.stored_properties {
-            Some((stored, since)) => stored.fresh(&self.gateway, *since).await,
+            Some((stored, since)) => Box::pin(stored.fresh(&self.gateway, *since)).await,
             None => Ok(Arc::default()),
         }
     }
@@ -168,9 +171,10 @@ impl Evaluator {
         };
         let current = if filter.needs_reads() || stored.has_filter() {
             let Subscription { topic, name, .. } = &*self.subscription;
-            let fresh = stored.fresh(&self.gateway, *since).await;
+            let fresh = Box::pin(stored.fresh(&self.gateway, *since)).await;
             // A slow admin API must still be followed, so an answer counts even if it is no longer fresh.
-            filter.follow(&self.gateway, (topic, name), stored.latest(*since).unwrap_or(fresh)).await?
+            Box::pin(filter.follow(&self.gateway, (topic, name), stored.latest(*since).unwrap_or(fresh)))
+                .await?
         } else {
             filter.current()
         };
@@ -214,7 +218,7 @@ impl Evaluator {
         let purpose = work.purpose;
         let mut lacks_version = false;
         if chain.reads().iter().any(Field::is_schema_field) {
-            let fetched = self.fetch_schemas(&mut work, &chain).await?;
+            let fetched = Box::pin(self.fetch_schemas(&mut work, &chain)).await?;
             lacks_version = fetched.lacks_version;
             context.schemas = Arc::new(fetched.schemas);
         }
@@ -247,7 +251,7 @@ impl Evaluator {
         // A message without a version does not show that the topic has a new schema, except by failing.
         if lacks_version
             && batch.stats.last_failure.is_some()
-            && self.schemas.was_outdated(&context.topic, chain.reads()).await
+            && Box::pin(self.schemas.was_outdated(&context.topic, chain.reads())).await
         {
             return Err(Pause::because("the topic's schema has changed".to_owned()));
         }

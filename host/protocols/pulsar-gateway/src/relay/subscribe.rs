@@ -215,7 +215,7 @@ impl Relay {
         if consumer.needs_topic_end() {
             self.request_positions(consumer.id, consumer.serial);
         }
-        self.consumers.entry(consumer.id).or_insert(consumer);
+        self.consumers.entry(consumer.id).or_insert(Box::new(consumer));
         self.to_client.forward(success);
     }
 
@@ -246,7 +246,7 @@ impl Relay {
             _ => None,
         });
         let mut pending = subscribing.chain(self.admitting.values().map(|(consumer, _)| consumer));
-        self.consumers.get(&id).or_else(|| pending.find(|consumer| consumer.id == id))
+        self.consumers.get(&id).map(Box::as_ref).or_else(|| pending.find(|consumer| consumer.id == id))
     }
 
     /// Makes sure that the broker has no consumer with an id that the gateway has forgotten. A client that reuses
