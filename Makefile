@@ -513,6 +513,7 @@ bench-filters: python $(if $(WEIR_BIN),,release) ## compare the cost of ordinary
 .PHONY: bench-gateway
 bench-gateway: release-guests python pulsar-broker pulsar-proxy go-orders $(if $(WEIR_BIN),,release) ## compare the gateway with Pulsar Proxy and a broker's entry filter
 	ulimit -n hard; status=0; cargo bench --locked -p weir-tests --bench gateway -- $(ARGS) || status=$$?; \
+		[[ -n "$(ARGS)" ]] || $(MAKE) --silent bench-filters ARGS="--only exempt" || status=$$?; \
 		[[ -n "$(ARGS)" ]] || $(MAKE) --silent bench-flights WEIR_BIN=$(or $(WEIR_BIN),$(TARGET)/release/weir); exit $$status
 
 .PHONY: bench-flights

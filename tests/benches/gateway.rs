@@ -101,6 +101,8 @@ fn measure() -> bool {
         "-XX:TieredStopAtLevel=4",
         "maxMessageSize=5242880",
         "allowOverrideEntryFilters=true",
+        // Otherwise the broker sends a Failover consumer nothing for a second.
+        "activeConsumerFailoverDelayTimeMillis=0",
     ]);
     for namespace in ["in-broker", "in-gateway"] {
         http::send(broker.admin, "PUT", &format!("/admin/v2/namespaces/public/{namespace}"), &json!({}));

@@ -218,8 +218,8 @@ impl Backend for GatewayBackend {
             let (partition, position) = (message.topic_in_cluster(topic)?, message.position);
             let diagnosis =
                 self.0.diagnose(&partition, subscription, (position, message.index), reevaluate).await;
-            // The cluster gives the same answer for the name of a partitioned topic.
-            if matches!(diagnosis, Err(ToolError::TopicNotFound(_)))
+            // For the name of a partitioned topic, the cluster says only that it does not exist.
+            if diagnosis.is_err()
                 && let Ok(count @ Some(_)) = self.0.partitions(topic).await
             {
                 message.topic_among(topic, count)?;
