@@ -6,4 +6,5 @@ import weir
 )
 def is_cheap_and_urgent_in_europe(message: weir.Message) -> bool:
     is_cheap = all(item["price"] < 500 for item in message.payload_value("items"))
-    return is_cheap and (message.payload_number("priority") or 0) > 7 and message.payload_text("region") == "eu"
+    is_urgent = (message.payload_number("priority") or 0) > 7
+    return is_cheap and is_urgent and message.payload_text("region") == "eu"
