@@ -23,7 +23,7 @@ pub struct SubscriptionStats {
     /// Pulsar counts entries, and the embedded broker messages.
     #[serde(rename = "msgBacklog", deserialize_with = "count")]
     pub backlog: u64,
-    /// Its type, such as `Key_Shared`. It is `None` in words, or absent, until a consumer has connected.
+    /// Its type, such as `Key_Shared`. Until a consumer has connected, it is absent or the text "None".
     #[serde(rename = "type")]
     pub kind: Option<String>,
     /// Whether it has a stored cursor.

@@ -1,6 +1,6 @@
 //! An estimate of the stored messages that a consumer of a shared subscription has yet to get.
 //!
-//! Permits cannot be taken back. A wide window must therefore end within the backlog, or the consumer would take more than
+//! Permits cannot be revoked. A wide window must therefore end within the backlog, or the consumer would take more than
 //! its share of whatever is published next.
 
 use weir_types::Position;
