@@ -139,7 +139,7 @@ LINTED_SHELL = $(call scripts,sh) $(shell find tests packaging -name '*.sh')
 
 # Each linter has a target, so that `make --keep-going` runs them all.
 .PHONY: lint lint-python lint-shell lint-go lint-java
-lint: lint-sdks lint-console lint-python lint-shell lint-go lint-java ## lint the non-Rust code
+lint: lint-sdks lint-python lint-shell lint-go lint-java lint-console ## lint the non-Rust code
 
 lint-python: $(TOOLS)/linters/.ready
 	$(TOOLS)/linters/bin/ruff check --no-cache --quiet $(LINTED_PYTHON)
@@ -164,7 +164,7 @@ lint-sdks: compilers $(TOOLS)/linters/.ready ## lint and type-check the SDKs, te
 	status=0; for lint in $(SDK_LINTS); do $$lint || status=1; done; exit $$status
 
 .PHONY: lint-console
-lint-console: browser ## lint and type-check the web console
+lint-console: browser build ## lint and type-check the web console
 	tests/console/lint
 
 .PHONY: browser

@@ -104,7 +104,7 @@ export async function changeClass() {
         await dialog.waitFor();
         await addCandidate({ minutes: shown + 1 });
         await button(label, dialog).click();
-        await see("The candidate has changed", dialog);
+        await see("has changed in the meantime", dialog);
         await confirm("Cancel");
       }
       assert.equal(await minutes(), 5);
@@ -128,7 +128,7 @@ export async function changeClass() {
         await see(`"minutes": ${await minutes()}`, dialog);
         await rest("PUT", `${PATH}/config`, { minutes: meanwhile });
         await button(label, dialog).click();
-        await see("The extension has changed", dialog);
+        await see("has changed in the meantime", dialog);
         await confirm("Cancel");
         assert.equal(await minutes(), meanwhile);
       }

@@ -40,6 +40,6 @@ export async function resolveConflicts() {
       await see("The binding was already deleted", page.getByRole("status"));
       assert.equal(await expressionOf(target), undefined);
     },
-    /(ERR_FAILED|status of 4(04|12)).*bindings\?/,
+    /(ERR_FAILED|status of 4(04|09|12)).*bindings\?/,
   );
 }

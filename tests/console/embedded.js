@@ -195,8 +195,13 @@ await step(
     await button("Upload").click();
     await see(/component/, dialog.getByRole("alert"));
     await confirm("Cancel");
+    await dropFile(readFileSync(guestPath("tenant-lister")));
+    await field("Mode").selectOption("shadow");
+    await button("Upload").click();
+    await see("a lister cannot have a candidate", dialog);
+    await confirm("Cancel");
   },
-  /status of 4.*extensions$/,
+  /status of 4.*extensions\?/,
 );
 
 await step("page and search topics", async () => {
@@ -291,7 +296,7 @@ await step(
     await dialog.waitFor();
     await rest("PUT", "/weir/v1/listing/lister", { class: "demo.TenantLister" });
     await button("Switch", dialog).click();
-    await see("The lister has changed", dialog);
+    await see("has changed in the meantime", dialog);
     await confirm("Cancel");
     assert.equal(await region("Lister in use").getByText("Its own configuration").count(), 0);
     await rest("DELETE", "/weir/v1/extensions/demo.TenantLister?force=true");
@@ -381,6 +386,15 @@ await step("open the class that a group has uploaded", async () => {
   await region("Orders@audit").waitFor();
   await open("audit", { target: "Orders@audit" });
   await see("demo.Swap", row("extension.register"));
+  await page.goBack();
+});
+
+await step("a group's card shows its consumer's own condition", async () => {
+  const source = join(setup.plugins, "../condition.txt");
+  writeFileSync(source, "sql92:n > 4");
+  rocketmq("consume", "Orders", "large", "CLASS", "my.Large", `source=${source}`, "quick");
+  await follow("RocketMQ groups");
+  await see("n > 4", region("Orders@large"));
   await page.goBack();
 });
 

@@ -30,7 +30,7 @@ await step(
     await button("Cancel", dialog).click();
     await rest("DELETE", `/weir/v1/gateway/instances?instance=${setup.vanished}`);
   },
-  /status of 504.*extensions$/,
+  /status of 504.*extensions\?/,
 );
 
 await filterTopic(namespace, "demo.Swap");

@@ -1,8 +1,9 @@
-// An operator on one of two gateways with a shared state. Producers and consumers use the other one.
+// An operator on one of two gateways with a shared state and authentication. Producers and consumers use the other one.
 
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
-import { button, confirm, finish, follow, open, page, region, row, see, step } from "./browser.js";
+import { button, confirm, finish, follow, open, page, region, row, see, signIn, step } from "./browser.js";
+import { meetOtherChanges } from "./stale.js";
 import { bindCel, numbered, publish, rest, setup, subscribe } from "./weir.js";
 
 const { namespace } = setup;
@@ -10,6 +11,16 @@ const target = { topic: `persistent://${namespace}/orders`, subscription: "audit
 const { topic } = target;
 const card = region("audit");
 let receives;
+
+await step(
+  "sign in",
+  async () => {
+    await open("");
+    await signIn(setup.token);
+    await see("Nothing needs attention");
+  },
+  /status of 401.*session|status of 404.*sign-in/,
+);
 
 await step("pause, roll back with recovery, and resume", async () => {
   await bindCel(target, "properties.n != '2'");
@@ -22,7 +33,7 @@ await step("pause, roll back with recovery, and resume", async () => {
   await see("counts of this instance only", card);
   await button("Pause", card).click();
   await confirm("Pause");
-  await see("paused by 127.0.0.1", card);
+  await see(`paused by ${setup.role}`, card);
   await publish(topic, numbered(5));
   await follow("Edit binding", card);
   await follow("History");
@@ -77,5 +88,7 @@ await step("every screen opens", async () => {
     assert.deepEqual(await page.getByRole("alert").allTextContents(), [], view);
   }
 });
+
+await meetOtherChanges(namespace);
 
 await finish();

@@ -72,6 +72,13 @@ await step(
     await button("Look up").click();
     await see("free", region("The row with this key"));
     await look("rows");
+    const wide = `id,description,customer_segment_name\n1,${"x".repeat(3000)},small_business_owner\n`;
+    await rest("PUT", `/weir/v1/tables/wide@${tenant}?key=id`, Buffer.from(wide));
+    await open("tables/rows", { table: `wide@${tenant}`, key: "1" });
+    const { x, width, height } = await row("small_business_owner")
+      .getByText("small_business_owner")
+      .boundingBox();
+    assert.ok(x + width < page.viewportSize().width && height < 30, "the last cell is whole, and in view");
     await follow("Audit log");
     await see(/^alice/, row("binding.set"));
     assert.equal(await row("secret").count(), 0);

@@ -115,7 +115,7 @@ export async function undoMistake(namespace) {
     await button("Show history").click();
     await see(
       `Deleted: ${namespace}/payments, subscription "${target.subscription}"`,
-      page.getByRole("alert"),
+      page.getByRole("alert").getByRole("link"),
     );
     await see(`all subscriptions of ${namespace}/payments`, page.getByRole("alert").getByRole("link"));
     assert.equal(await field("Name").inputValue(), `${topic}s`);

@@ -12,8 +12,13 @@ export const setup = JSON.parse(process.argv[2]);
 export const guestPath = (name) => join(target, "guests", `${name}.wasm`);
 
 /** Calls the admin API as a superuser, and returns the response's text. */
-export async function rest(method, path, body, headers) {
-  const response = await fetch(setup.admin + path, {
+export const rest = (...request) => call(setup.admin, ...request);
+
+/** The same on the other gateway. */
+export const colleague = (...request) => call(setup.otherAdmin, ...request);
+
+async function call(admin, method, path, body, headers) {
+  const response = await fetch(admin + path, {
     method,
     headers: {
       "Content-Type": "application/json",

@@ -11,6 +11,7 @@ mod network;
 pub(crate) mod openapi;
 pub(crate) mod options;
 mod ready;
+mod revisions;
 mod supervision;
 pub(crate) mod with_clients;
 pub(crate) mod with_tools;

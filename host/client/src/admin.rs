@@ -1,38 +1,22 @@
 //! Admin REST client for Pulsar's API (`/admin/v2`) and weir's own (`/weir/v1`).
 //!
-//! [`Admin`] has the calls, and [`model`] has the request and response types. Streaming responses are
-//! returned as [`Lines`].
+//! [`Admin`] has a method for each of Pulsar's calls, and [calls](Admin::call) weir's by their declarations in [`routes`].
+//! [`model`] has the types of bodies and responses.
 
-mod audit;
-mod candidate;
-mod diagnosis;
-mod history;
+mod calls;
 mod json_lines;
-mod listing;
-mod manifest;
-mod messages;
 pub mod model;
 mod offload;
-mod preview;
 mod progress;
 mod pulsar;
-mod quarantine;
 mod refusal;
-mod rollback;
-mod subscriptions;
-mod tables;
-mod weir;
+mod uploads;
 
-pub use audit::AuditOptions;
-pub use candidate::ReplayOptions;
-pub use diagnosis::TraceOptions;
 pub use json_lines::Lines;
-pub use listing::ListingQuery;
-pub use manifest::ManifestOptions;
-pub use messages::MessageQuery;
 pub use offload::{Planned, Progress};
-pub use quarantine::QuarantineTarget;
-pub use weir::UploadOptions;
+pub use pulsar::join_properties;
+pub use uploads::Upload;
+pub use weir_model::routes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -170,9 +154,6 @@ pub struct Admin {
     on_warning: Option<WarningHandler>,
     on_unconfirmed: Option<Arc<dyn Fn(AdminError) + Send + Sync>>,
     on_progress: Option<progress::ProgressHandler>,
-    /// See [`recovering`](Self::recovering).
-    recovers: bool,
-    ignores_quota: bool,
 }
 
 impl std::fmt::Debug for Admin {
@@ -235,8 +216,6 @@ impl Admin {
             on_warning: None,
             on_unconfirmed: None,
             on_progress: None,
-            recovers: false,
-            ignores_quota: false,
         })
     }
 
@@ -253,16 +232,16 @@ impl Admin {
         Self { on_unconfirmed: Some(Arc::new(handler)), ..self }
     }
 
-    /// Sends a GET request to an endpoint that has no dedicated method. `path` holds the path segments after
+    /// Sends a GET request to an endpoint of Pulsar that has no method. `path` holds the path segments after
     /// the admin URL.
     ///
     /// # Errors
     /// See [`AdminError`].
     pub async fn get(&self, path: &[&str], query: &[(&str, &str)]) -> Result<Value, AdminError> {
-        self.fetch_json(self.call(Method::GET, path, query)).await
+        self.fetch_json(self.request(Method::GET, path, query)).await
     }
 
-    fn call(&self, method: Method, path: &[&str], query: &[(&str, &str)]) -> Call {
+    fn request(&self, method: Method, path: &[&str], query: &[(&str, &str)]) -> Call {
         let mut url = self.base.clone();
         url.path_segments_mut()
             .expect("`Admin::new` checked that the URL can have a path")

@@ -39,7 +39,7 @@ mod testing;
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-pub use admin::{Admin, AdminError, AuditOptions, QuarantineTarget, TraceOptions};
+pub use admin::{Admin, AdminError};
 pub use client::{Client, ClientOptions, TopicList};
 pub use consumer::{Consumer, ConsumerOptions};
 pub use discovery::{Discovery, DiscoveryOptions, TopicChange};

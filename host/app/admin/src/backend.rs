@@ -3,21 +3,16 @@
 mod embedded;
 mod gateway;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use schemars::JsonSchema;
-use serde::Serialize;
-use weir_broker::usage::BrokerUsage;
-use weir_broker::{Broker, BrokerMetrics, Measured, Retention};
+use weir_broker::{Broker, BrokerMetrics, Retention};
 use weir_filter::PauseStatus;
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, ToolError};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector};
 use weir_listing::Listing;
-use weir_model::GatewayStatus;
 use weir_pipeline::SubscriptionFilterStats;
-use weir_plan::Cluster;
+use weir_plan::{Cluster, Reply};
 use weir_pulsar_gateway::Gateway;
 use weir_types::{NamespaceName, Position, TopicName};
 
@@ -44,31 +39,16 @@ impl PulsarBackend {
 /// The futures are boxed by hand. Under the lifetime bounds of `async_trait`, the compiler proves again for each method that
 /// the whole broker is `Send`, which takes minutes.
 pub(crate) trait Backend: Cluster {
-    /// Returns `embedded` or `gateway`.
-    fn mode(&self) -> &'static str;
-
     /// Returns the embedded broker. Pulsar's own admin API needs it.
     fn embedded(&self) -> Option<&Arc<Broker>>;
 
     /// Returns the decision logs and traces.
     fn inspector(&self) -> &Inspector;
 
-    /// Returns why the topics cannot be served, apart from the state of the store.
-    fn unready_reason(&self) -> BoxFuture<'_, Option<String>>;
-
-    /// Returns the status of a gateway's brokers, connections and subscriptions.
-    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayStatus>>;
-
-    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>>;
-
-    /// Returns whether a namespace is known not to exist. Otherwise its listing may still find that out.
-    fn lacks_namespace(&self, namespace: &NamespaceName) -> bool;
+    fn tenants(&self) -> Reply<'_, Vec<String>>;
 
     /// Checks that the topics of a bundle are all the topics of its namespace.
     fn check_bundle(&self, namespace: &NamespaceName, bundle: &str) -> ApiResult<()>;
-
-    /// Returns what is known of a base topic without a request, and without loading it.
-    fn topic_details<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>>;
 
     /// Evaluates the backlog of a subscription as a dry run.
     fn analyze_backlog<'a>(
@@ -76,22 +56,18 @@ pub(crate) trait Backend: Cluster {
         topic: &'a TopicName,
         subscription: &'a str,
         from: Option<Position>,
-    ) -> BoxFuture<'a, Result<BacklogAnalysis, ToolError>>;
+    ) -> Reply<'a, BacklogAnalysis>;
 
     fn delete_subscription<'a>(
         &'a self,
         topic: &'a TopicName,
         subscription: &'a str,
         force: bool,
-    ) -> BoxFuture<'a, Result<(), ToolError>>;
+    ) -> Reply<'a, ()>;
 
     /// Records the role that a subscription serves.
-    fn assign_role<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        role: &'a str,
-    ) -> BoxFuture<'a, Result<(), ToolError>>;
+    fn assign_role<'a>(&'a self, topic: &'a TopicName, subscription: &'a str, role: &'a str)
+    -> Reply<'a, ()>;
 
     fn quarantine(&self) -> &dyn Quarantine;
 
@@ -107,9 +83,6 @@ pub(crate) trait Backend: Cluster {
     /// Calls `visit` with the subscriptions that this instance serves. Blocks briefly.
     fn visit_subscriptions(&self, visit: &mut dyn FnMut(&TopicName, &str, Findings));
 
-    /// Returns a recent measurement of backlog and storage, if they are known here.
-    fn usage(&self) -> BoxFuture<'_, Option<Measured<BrokerUsage>>>;
-
     /// Returns the totals for `/metrics`. Blocks briefly.
     fn totals(&self) -> Totals;
 
@@ -121,24 +94,6 @@ fn served_topics(backend: &dyn Backend) -> Vec<TopicName> {
     let mut topics = Vec::new();
     backend.visit_subscriptions(&mut |topic, _, _| topics.push(topic.base()));
     topics
-}
-
-pub(crate) struct TopicDetails {
-    pub(crate) properties: BTreeMap<String, String>,
-    /// `None` unless all partitions are loaded.
-    pub(crate) activity: Option<TopicActivity>,
-}
-
-/// The statistics of a loaded topic.
-#[derive(Default, Serialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) struct TopicActivity {
-    /// Unacknowledged messages, summed over the subscriptions.
-    backlog: u64,
-    subscriptions: usize,
-    /// Messages published per second.
-    rate_in: f64,
-    storage_bytes: u64,
 }
 
 /// What needs attention on a subscription.

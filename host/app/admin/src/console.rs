@@ -1,6 +1,6 @@
 //! The server side of the web console: its files, and the routes that summarize state for its views.
 //!
-//! The routes are part of `/weir/v1` and have rows in the permission table, like all others.
+//! The routes are part of `/weir/v1`, like all others.
 
 pub(super) mod chain;
 mod class_preview;
@@ -13,7 +13,7 @@ mod session;
 mod sign_in;
 mod topics;
 
-use crate::http::route_builder::Api;
+use crate::http::route_builder::{Api, serve};
 
 /// Results whose cost grows with the number of topics, shared between requests.
 #[derive(Default)]
@@ -24,11 +24,13 @@ pub struct ConsoleCache {
 }
 
 pub(super) fn routes() -> Api {
-    session::routes()
-        .merge(sign_in::routes())
-        .merge(overview::routes())
-        .merge(topics::routes())
-        .merge(groups::routes())
-        .merge(schema::routes())
-        .merge(class_preview::routes())
+    serve! {
+        class_preview: preview;
+        groups: list;
+        overview: overview;
+        schema: schema;
+        session: session, tenants;
+        sign_in: describe, redeem;
+        topics: list;
+    }
 }

@@ -5,7 +5,7 @@
 //! of Pulsar's API, in `pulsar`, take the broker from `pulsar::embedded`.
 //!
 //! Each group of routes has its own file. As in Pulsar, every error body has a `reason`. `http::errors`
-//! maps errors to statuses and codes, and `http::permissions` says who may call each route.
+//! maps errors to statuses and codes.
 
 mod backend;
 mod blocking;
@@ -50,16 +50,11 @@ pub use backend::PulsarBackend;
 pub use console::ConsoleCache;
 use http::errors::ApiError;
 use http::listener::{LimitedListener, Peer};
-use http::route_builder::{Api, get};
+use http::route_builder::{Api, routes};
 use http::signature::Content;
 pub use http::startup_gate::StartupGate;
-use http::{auth, browser_guard, drain_body, errors, query_validation, responses, signature, startup_gate};
+use http::{auth, browser_guard, drain_body, errors, query_validation, responses, startup_gate};
 use pulsar::{brokers, embedded, namespaces, schemas, topics, unsupported};
-use weir::{
-    audit, bindings, candidate, extensions, gateway, history, lister, logs, manifest, message_diagnosis,
-    message_search, preview, quarantine, rewind, rocketmq, status, subscription_tools, tables, topic_lists,
-    trace,
-};
 
 /// The configuration values that the admin API applies or reports.
 pub struct Options {
@@ -290,63 +285,33 @@ pub fn open(start: &StartupGate, admin: Arc<Admin>) {
 
 fn router(admin: Shared, budget: Pool) -> Router {
     let body_limit = admin.options.limits.admin_body.bytes();
-    let api = all_routes();
-    let operations: Arc<[signature::Operation]> = api.operations.as_slice().into();
-    let response_limits = Arc::new(responses::ResponseLimits::new(&operations, budget));
-    api.with_openapi()
+    let (router, operations) = all_routes().finish();
+    let response_limits = Arc::new(responses::ResponseLimits::new(&operations.0, budget));
+    router
         .fallback(unsupported::handle)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(DefaultBodyLimit::max(body_limit))
         .layer(middleware::from_fn_with_state(response_limits, responses::limit))
-        .layer(middleware::from_fn_with_state(operations, query_validation::validate_query))
+        .layer(middleware::from_fn_with_state(operations.clone(), query_validation::validate_query))
         .layer(middleware::from_fn_with_state(admin.clone(), embedded::guard))
-        .layer(middleware::from_fn_with_state(admin.clone(), auth::guard))
+        .layer(middleware::from_fn_with_state((admin.clone(), operations), auth::guard))
         .layer(middleware::from_fn_with_state(admin.clone(), browser_guard::guard))
         .layer(middleware::map_response(errors::to_json_error))
         .with_state(admin)
 }
 
-/// Returns weir's extension management routes.
-fn extension_routes() -> Api {
-    extensions::routes()
-        .merge(candidate::routes())
-        .merge(logs::routes())
-        .merge(tables::routes())
-        .merge(bindings::routes())
-        .merge(preview::routes())
-        .merge(history::routes())
-        .merge(manifest::routes())
-        .merge(lister::routes())
-        .merge(quarantine::routes())
-        .merge(message_diagnosis::routes())
-        .merge(trace::routes())
-}
-
 fn all_routes() -> Api {
-    let metrics = get(metrics::scrape, "Get Prometheus metrics")
-        .returns(Content::Text("text/plain"))
-        .returns(Content::Text("application/openmetrics-text"));
-    Api::new()
-        .nest(
-            "/weir/v1",
-            extension_routes()
-                .merge(audit::routes())
-                .merge(console::routes())
-                .merge(message_search::routes())
-                .merge(subscription_tools::routes())
-                .merge(rewind::routes())
-                .merge(weir::pause::routes())
-                .merge(weir::objects::routes())
-                .merge(status::routes())
-                .merge(gateway::routes())
-                .merge(rocketmq::routes())
-                .merge(topic_lists::all_topics_routes()),
-        )
-        .route("/metrics", metrics)
+    let metrics = routes! {
+        /// Get Prometheus metrics.
+        GET "/metrics" [Metrics] metrics::scrape,
+            returns(Content::Text("text/plain")), returns(Content::Text("application/openmetrics-text"));
+    };
+    metrics
+        .nest("/weir/v1", weir::routes().merge(console::routes()))
         .nest("/admin/v2", namespaces::routes().merge(brokers::routes()))
         .nest("/admin/v2/persistent", topics::routes(Domain::Persistent))
         .nest("/admin/v2/non-persistent", topics::routes(Domain::NonPersistent))
-        .nest("/admin/v2/schemas", schemas::routes())
+        .nest("/admin/v2/schemas/{tenant}/{namespace}/{topic}", schemas::routes())
         .nest("/lookup/v2", topics::lookup_routes())
 }
 

@@ -50,7 +50,7 @@ const READINESS_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> ApiResult<Response> {
     let format = Format::negotiate(&headers);
     let (pulsar, rocketmq, unready) = tokio::join!(
-        admin.backend().usage(),
+        OptionFuture::from(admin.backend().embedded().map(|broker| broker.usage())),
         OptionFuture::from(admin.rocketmq.is_some().then(|| admin.queues.usage())),
         tokio::time::timeout(READINESS_TIMEOUT, unready_reason(&admin)),
     );

@@ -37,6 +37,12 @@ pub(super) fn full_topic(text: &str) -> Result<String, String> {
     TopicName::new(text).map(|name| name.to_string()).map_err(|error| error.reason)
 }
 
+/// Returns the two parts of a valid `tenant/namespace`.
+pub(super) fn split_namespace(name: &str) -> (String, String) {
+    let (tenant, namespace) = name.split_once('/').unwrap_or_default();
+    (tenant.to_owned(), namespace.to_owned())
+}
+
 /// Validates a `tenant/namespace` name.
 pub(super) fn namespace(text: &str) -> Result<String, String> {
     NamespaceName::new(text).map(|_checked| text.to_owned()).map_err(|error| error.reason)

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 use weir_client::Admin;
 use weir_client::admin::model::{Registered, build_label};
+use weir_client::admin::routes::GetExtension;
 use weir_model::ErrorCode;
 use weir_oci::{Reference, docker_config_path};
 use weir_registry::{Inspection, MAX_SIGNATURE_BYTES, Options, Registry};
@@ -194,7 +195,7 @@ fn read_up_to(limit: ByteSize, file: &Path) -> anyhow::Result<Vec<u8>> {
 /// Names the build that was registered. The response has only its digest, so this asks for its version.
 pub(super) async fn describe_build(admin: &Admin, Registered { class, sha256, .. }: &Registered) -> String {
     // The registration has succeeded, so a failure here must not fail the command.
-    let active = json!(admin.extension(class).await.ok());
+    let active = json!(admin.call(GetExtension { class: class.clone(), scope: None }).await.ok());
     let build = [&active, &active["candidate"]].into_iter().find(|build| build["sha256"] == *sha256);
     match build.and_then(|build| build["version"].as_str()) {
         Some(version) => format!("version {}", build_label(version, sha256)),

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use weir_client::AuditOptions;
+use weir_client::admin::routes::ListAuditRecords;
 
 use super::global_options::GlobalOptions;
 use super::output::{self, Format, Table, or_dash};
@@ -32,13 +32,9 @@ pub(super) struct Audit {
 
 impl Audit {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
-        let options = AuditOptions {
-            since: Some(self.since),
-            limit: Some(self.limit),
-            target: self.target.as_deref(),
-            role: self.role.as_deref(),
-        };
-        let records = global.admin()?.audit(&options).await?;
+        let (since, limit) = (Some(weir_model::timestamp(self.since)), self.limit.try_into().ok());
+        let route = ListAuditRecords { since, limit, target: self.target, role: self.role };
+        let records = global.admin()?.call(route).await?;
         if global.output == Format::Json {
             return output::json(&records);
         }

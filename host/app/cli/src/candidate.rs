@@ -8,14 +8,15 @@ use anyhow::bail;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
-use weir_client::admin::ReplayOptions;
+use weir_client::admin::Upload;
 use weir_client::admin::model::released;
 use weir_client::admin::model::{Cost, Diff, Difference, Extension, build_label};
+use weir_client::admin::routes::{DiffCandidate, PromoteCandidate, ReplayMessages};
 use weir_model::ErrorCode;
 use weir_text::ShellCommand;
 
 use super::arguments;
-use super::artifact::{self, describe_build};
+use super::artifact::{self, Component, describe_build};
 use super::config_argument::read_config;
 use super::failure::Coded;
 use super::global_options::GlobalOptions;
@@ -75,8 +76,9 @@ pub(super) fn list_note(extension: &Extension) -> Option<String> {
 pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) -> anyhow::Result<()> {
     let admin = global.admin()?;
     // If this fails, so does the promotion, or there is nothing to warn about.
-    let state = admin.candidate_diff(class).await.map(|diff| diff.state).unwrap_or_default();
-    let registered = admin.promote_candidate(class, force).await?;
+    let state =
+        admin.call(DiffCandidate { class: class.into() }).await.map(|diff| diff.state).unwrap_or_default();
+    let registered = admin.call(PromoteCandidate { class: class.into(), force, expect: None }).await?;
     if let Some(reason) = released::candidate_stop(&state) {
         let rollback = ShellCommand::new("weir extension rollback").arg(class);
         output::note(&format!(
@@ -98,7 +100,7 @@ pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) ->
 }
 
 pub(super) async fn diff(global: &GlobalOptions, class: &str) -> anyhow::Result<()> {
-    let diff = global.admin()?.candidate_diff(class).await?;
+    let diff = global.admin()?.call(DiffCandidate { class: class.into() }).await?;
     if global.output == Format::Json {
         return output::json(&diff);
     }
@@ -119,24 +121,24 @@ pub(super) async fn diff(global: &GlobalOptions, class: &str) -> anyhow::Result<
 impl Replay {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let class = artifact::full_name(self.class, self.tenant.as_deref())?;
-        let (bytes, signature) = match &self.file {
-            Some(file) => {
-                let component = artifact::fetch(file, self.signature.as_deref(), global.output).await?;
-                (Some(component.bytes), component.signature)
-            }
-            None => (None, None),
+        let mut upload = None;
+        if let Some(file) = &self.file {
+            let Component { bytes, signature } =
+                artifact::fetch(file, self.signature.as_deref(), global.output).await?;
+            let config = self.config.as_deref().map(read_config).transpose()?;
+            upload = Some(Upload { component: bytes.into(), signature, config });
+        }
+        let Self { topic, subscription, count, .. } = self;
+        let route = ReplayMessages {
+            class,
+            topic,
+            subscription,
+            from: Some(start_position(&self.from)),
+            count: Some(count),
         };
-        let config = self.config.as_deref().filter(|_| bytes.is_some()).map(read_config).transpose()?;
-        let options = ReplayOptions {
-            topic: self.topic,
-            subscription: self.subscription,
-            from: start_position(&self.from),
-            count: self.count,
-        };
-        let component = bytes.map(|bytes| (bytes.into(), config.as_ref()));
-        let mut lines = global.admin()?.replay(&class, &options, component, signature.as_deref()).await?;
+        let mut lines = global.admin()?.replay(route, upload).await?;
         let style = ProgressStyle::with_template("{bar:30} {pos} of up to {len} messages, {per_sec}")?;
-        let progress = ProgressBar::new(options.count).with_style(style);
+        let progress = ProgressBar::new(count).with_style(style);
         let mut differences = DifferenceLines::default();
         while let Some(line) = lines.next().await? {
             if let Some(evaluated) = line.judged {

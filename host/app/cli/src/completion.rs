@@ -10,6 +10,7 @@ use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _, ValueHint};
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate, Shell};
 use weir_client::Admin;
+use weir_client::admin::routes::{ListExtensions, ListTables};
 use weir_types::TopicName;
 
 use super::global_options::GlobalOptions;
@@ -79,13 +80,13 @@ fn with_completer(argument: Arg) -> Arg {
 impl Names {
     async fn fetch(self, admin: &Admin, start: &str) -> anyhow::Result<BTreeSet<String>> {
         Ok(match self {
-            Self::Classes => admin.extensions().await?.into_iter().map(|it| it.class).collect(),
-            Self::Tables => admin.tables().await?.tables.into_iter().map(|it| it.name).collect(),
+            Self::Classes => admin.call(ListExtensions {}).await?.into_iter().map(|it| it.class).collect(),
+            Self::Tables => admin.call(ListTables {}).await?.tables.into_iter().map(|it| it.name).collect(),
             Self::Topics => {
                 // The names keep the form in which the user has typed their namespace.
                 let prefix = &start[..start.rfind('/').map_or(0, |slash| slash + 1)];
                 let sibling = TopicName::new(&format!("{prefix}x"))?;
-                let topics = admin.all_topics(sibling.namespace().as_str()).await?;
+                let topics = crate::topic::all_topics(admin, sibling.namespace().as_str()).await?;
                 let topics = topics.iter().filter_map(|name| TopicName::new(name).ok());
                 let topics = topics.filter(|topic| topic.domain() == sibling.domain());
                 topics.map(|topic| format!("{prefix}{}", topic.base().local())).collect()

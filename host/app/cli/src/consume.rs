@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use parking_lot::Mutex;
 use serde::Serialize;
+use weir_client::admin::routes::GetGateway;
 use weir_client::{
     Client, Consumer, ConsumerOptions, DiscoveryOptions, InitialPosition, PatternConsumer, PatternOptions,
     ReceivedMessage, SubType, TopicEvent, TopicListener, TopicsMode,
@@ -19,6 +20,7 @@ use super::failure::Coded;
 use super::global_options::GlobalOptions;
 use super::output::{self, Format};
 use super::produce::json_line::Payload;
+use super::topic::stats::TopicStats;
 use super::{arguments, key_value};
 
 /// Maximum number of available messages that are acknowledged together.
@@ -215,7 +217,7 @@ impl Consume {
     /// one.
     async fn report_paused_delivery(&self, global: &GlobalOptions, consumer: &Consumer) -> bool {
         let Ok(admin) = global.admin() else { return false };
-        if let Ok(gateway) = admin.gateway_status().await {
+        if let Ok(gateway) = admin.call(GetGateway {}).await {
             let own = gateway.subscriptions.iter().filter(|row| {
                 row.subscription == self.subscription && consumer.topics().any(|topic| topic == row.topic)
             });
@@ -224,10 +226,10 @@ impl Consume {
         }
         for topic in consumer.topics().filter_map(|topic| TopicName::new(topic).ok()).take(MAX_CHECKED_TOPICS)
         {
-            let Ok(stats) = admin.stats(topic.as_str()).await else { return false };
-            let subscription = &stats["subscriptions"][&self.subscription];
-            if let Some(reason) = subscription["paused"]["reason"].as_str() {
-                note_pause(topic.as_str(), reason);
+            let Ok(stats) = admin.stats::<TopicStats>(topic.as_str()).await else { return false };
+            if let Some(pause) = stats.subscriptions.get(&self.subscription).and_then(|it| it.paused.as_ref())
+            {
+                note_pause(topic.as_str(), &pause.reason);
                 return true;
             }
         }

@@ -8,8 +8,11 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::Subcommand;
 use serde_json::Value;
-use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{self, build_label};
+use weir_client::admin::routes::{
+    ActivateExtension, GetExtension, GetLister, GetLog, ListExtensions, ListMissingClasses, ListRefusedFiles,
+    RemoveConfig, RemoveExtension, RollBackExtension, SetConfig,
+};
 use weir_registry::Inspection;
 use weir_text::ShellCommand;
 
@@ -175,22 +178,42 @@ impl Extension {
                 output::result(global.output, &artifact::inspect(&file)?, print_inspection)
             }
             Self::List => list(global).await,
-            Self::Show { class, scope } => show(global, &class, scope.as_deref()).await,
-            Self::Logs { class, follow, lines, shadow } => logs(global, &class, follow, lines, shadow).await,
+            Self::Show { class, scope } => output::result(
+                global.output,
+                &global.admin()?.call(GetExtension { class, scope }).await?,
+                show::print,
+            ),
+            Self::Logs { class, follow, lines, shadow } => {
+                logs(global, GetLog { class, lines: lines.try_into().ok(), follow, shadow }).await
+            }
             Self::Diff { class } => candidate::diff(global, &class).await,
             Self::Promote { class, force } => candidate::promote(global, &class, force).await,
             Self::Replay(replay) => replay.run(global).await,
             Self::Push { file, reference } => artifact::push(&file, &reference, global.output).await,
             Self::Register(register) => register.run(global).await,
-            Self::Rollback { class, accept: true, .. } => accept_rollback(global, &class).await,
-            Self::Rollback { class, config: true, to, recover, .. } => {
-                roll_back_config(global, &class, to.as_deref(), recover).await
-            }
-            Self::Rollback { class, force, to, recover, .. } => {
-                roll_back(global, &class, to.as_deref(), force, recover).await
+            Self::Rollback { class, force, accept, to, config, recover } => {
+                let has_target = to.is_some();
+                let route = RollBackExtension {
+                    class,
+                    force,
+                    accept,
+                    to,
+                    config,
+                    recover: recover.rewind,
+                    expect: None,
+                };
+                let rollback = global.admin()?.call(route).await?;
+                if accept {
+                    return report_acceptance(global, &rollback.restored);
+                } else if config {
+                    report_config(global, &rollback, has_target)?;
+                } else {
+                    report_version(global, &rollback)?;
+                }
+                recover.report(global, &rollback)
             }
             Self::Activate { class } => {
-                global.admin()?.activate_extension(&class).await?;
+                global.admin()?.call(ActivateExtension { class: class.clone(), expect: None }).await?;
                 confirm(global.output, &format!("{class} is active again"))
             }
             Self::Configure { class, config: Some(config), dry_run: true, .. } => {
@@ -201,25 +224,23 @@ impl Extension {
             }
             Self::Configure { class, config: Some(config), .. } => {
                 let config = read_config(&config)?;
-                global.admin()?.set_extension_config(&class, &config).await?;
+                global.admin()?.call_with(SetConfig { class: class.clone(), expect: None }, &config).await?;
                 confirm(global.output, &format!("{class} is configured"))
             }
             Self::Configure { class, config: None, .. } => {
-                global.admin()?.remove_extension_config(&class).await?;
+                global.admin()?.call(RemoveConfig { class: class.clone(), expect: None }).await?;
                 confirm(global.output, &format!("{class} is no longer configured"))
             }
-            Self::Remove { class, shadow: true, .. } => {
-                global.admin()?.remove_candidate(&class).await?;
-                let text = format!("removed the candidate of {class}; the active version is unchanged");
+            Self::Remove { class, force, shadow, scope } => {
+                let text = match &scope {
+                    Some(scope) => format!("removed {class} of {scope}"),
+                    None if shadow => {
+                        format!("removed the candidate of {class}; the active version is unchanged")
+                    }
+                    None => format!("removed {class}"),
+                };
+                global.admin()?.call(RemoveExtension { class, force, shadow, scope, expect: None }).await?;
                 confirm(global.output, &text)
-            }
-            Self::Remove { class, scope: Some(scope), .. } => {
-                global.admin()?.remove_from_group(&class, &scope).await?;
-                confirm(global.output, &format!("removed {class} of {scope}"))
-            }
-            Self::Remove { class, force, .. } => {
-                global.admin()?.remove_extension(&class, force).await?;
-                confirm(global.output, &format!("removed {class}"))
             }
         }
     }
@@ -232,19 +253,17 @@ async fn preview(
     artifacts: &[Bytes],
     force: bool,
 ) -> anyhow::Result<()> {
-    let (mut wanted, mut options) = (model::Manifest::default(), ManifestOptions::default());
-    options.tenant = extension.class.split_once('@').map(|(_, tenant)| tenant.to_owned());
-    options.force = force;
+    let (name, mut wanted) = (extension.class.clone(), model::Manifest::default());
     wanted.extensions.push(extension);
-    manifest::preview_part(&global.admin()?, global, &wanted, artifacts, &options).await
+    manifest::preview_part(global, &name, &wanted, artifacts, force).await
 }
 
 async fn list(global: &GlobalOptions) -> anyhow::Result<()> {
     let admin = global.admin()?;
-    let extensions = admin.extensions().await?;
-    let rejected = admin.rejected_files().await?;
-    let missing = admin.missing_classes().await?;
-    let lister = admin.lister().await?.class;
+    let extensions = admin.call(ListExtensions {}).await?;
+    let rejected = admin.call(ListRefusedFiles {}).await?;
+    let missing = admin.call(ListMissingClasses {}).await?;
+    let lister = admin.call(GetLister {}).await?.class;
     if global.output == Format::Json {
         let all = serde_json::json!({ "extensions": extensions, "refused": rejected, "missing": missing, "lister": lister });
         return output::json(&all);
@@ -304,22 +323,8 @@ fn last_error_text(extension: &model::Extension) -> Option<String> {
     })
 }
 
-async fn show(global: &GlobalOptions, class: &str, scope: Option<&str>) -> anyhow::Result<()> {
-    let admin = global.admin()?;
-    let extension = match scope {
-        Some(scope) => admin.extension_of_group(class, scope).await?,
-        None => admin.extension(class).await?,
-    };
-    output::result(global.output, &extension, show::print)
-}
-
-async fn logs(global: &GlobalOptions, class: &str, follow: bool, n: u64, shadow: bool) -> anyhow::Result<()> {
-    let n = usize::try_from(n).unwrap_or(usize::MAX);
-    let admin = global.admin()?;
-    let mut lines = match shadow {
-        true => admin.candidate_logs(class, n, follow).await?,
-        false => admin.extension_logs(class, n, follow).await?,
-    };
+async fn logs(global: &GlobalOptions, route: GetLog) -> anyhow::Result<()> {
+    let mut lines = global.admin()?.stream(route).await?;
     while let Some(entry) = lines.next().await? {
         if global.output == Format::Json {
             output::json_line(&entry)?;
@@ -334,15 +339,11 @@ async fn logs(global: &GlobalOptions, class: &str, follow: bool, n: u64, shadow:
     Ok(())
 }
 
-async fn roll_back(
+fn report_version(
     global: &GlobalOptions,
-    class: &str,
-    to: Option<&str>,
-    force: bool,
-    recover: Recover,
+    rollback: &model::Rollback<model::RolledBack>,
 ) -> anyhow::Result<()> {
-    let rollback = recover.admin(global)?.roll_back_extension(class, to, force).await?;
-    let model::RolledBack { version, sha256, from_version, from_sha256, configuration_too, .. } =
+    let model::RolledBack { class, version, sha256, from_version, from_sha256, configuration_too, .. } =
         &rollback.restored;
     let config_note = if *configuration_too { " and its previous configuration" } else { "" };
     let (to, from) = (build_label(version, sha256), build_label(from_version, from_sha256));
@@ -355,20 +356,15 @@ async fn roll_back(
         );
         confirm(global.output, &refusal)?;
     }
-    recover.report(global, &rollback)
+    Ok(())
 }
 
-async fn roll_back_config(
+fn report_config(
     global: &GlobalOptions,
-    class: &str,
-    to: Option<&str>,
-    recover: Recover,
+    rollback: &model::Rollback<model::RolledBack>,
+    has_target: bool,
 ) -> anyhow::Result<()> {
-    let admin = recover.admin(global)?;
-    let rollback = match to {
-        Some(to) => admin.roll_back_extension_config_to(class, to).await?,
-        None => admin.roll_back_extension_config(class).await?,
-    };
+    let class = &rollback.restored.class;
     let active = match &rollback.restored.restored_config {
         Some(restored) => format!(
             "the configuration {}: {}",
@@ -381,21 +377,20 @@ async fn roll_back_config(
         confirm(global.output, &format!("rolled back {class} to {active}"))?;
     } else {
         confirm(global.output, &format!("nothing changed, because {class} already has {active}"))?;
-        if to.is_none() {
+        if !has_target {
             let show = ShellCommand::new("weir extension show").arg(class);
             let advice = format!("to restore another configuration, add --to with one that `{show}` lists");
             confirm(global.output, &advice)?;
         }
     }
-    recover.report(global, &rollback)
+    Ok(())
 }
 
-async fn accept_rollback(global: &GlobalOptions, class: &str) -> anyhow::Result<()> {
-    let accepted = global.admin()?.accept_rollback(class).await?;
+fn report_acceptance(global: &GlobalOptions, accepted: &model::RolledBack) -> anyhow::Result<()> {
     if global.output == Format::Json {
-        return output::json(&accepted);
+        return output::json(accepted);
     }
-    let version = build_label(&accepted.version, &accepted.sha256);
+    let (class, version) = (&accepted.class, build_label(&accepted.version, &accepted.sha256));
     output::line(&format!(
         "accepted the rollback of {class}; version {version} now serves all its subscriptions"
     ));

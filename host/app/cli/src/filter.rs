@@ -4,13 +4,14 @@ mod copies;
 mod describe;
 mod history;
 
-use std::slice::from_ref;
-
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::json;
 use weir_client::admin::model::ErrorCode;
 use weir_client::admin::model::{
-    Binding, BindingPreview, Extension, Filter as FilterSpec, Overrides, PreviewFailure, VerdictCounts,
+    Binding, BindingEdits, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure, VerdictCounts,
+};
+use weir_client::admin::routes::{
+    DiffBindings, ListBindings, ListExtensions, PreviewBinding, RemoveBinding, SetBinding,
 };
 use weir_text::{ShellCommand, nearest};
 
@@ -191,7 +192,7 @@ impl Filter {
         let admin = global.admin()?;
         match self {
             Self::List => {
-                let bindings = admin.bindings().await?;
+                let bindings = admin.call(ListBindings {}).await?;
                 output::result(global.output, &bindings, |bindings| print(bindings))
             }
             Self::History(which) => history::list(global, &which.binding()).await,
@@ -208,8 +209,10 @@ impl Filter {
 impl Unbind {
     async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let (admin, binding) = (global.admin()?, self.which.binding());
+        let edits = BindingEdits { bindings: Vec::new(), remove: vec![binding.id()] };
         if self.dry_run {
-            let preview = admin.diff_bindings(&[], from_ref(&binding), preview::STRICT_TIMEOUT).await?;
+            let route = DiffBindings { count: None, timeout: Some(preview::STRICT_TIMEOUT.as_secs()) };
+            let preview = admin.call_with(route, &edits).await?;
             return output::result(global.output, &preview, |preview| {
                 output::line(&format!(
                     "{}: the binding would be removed (dry run: nothing was changed)",
@@ -220,7 +223,7 @@ impl Unbind {
                 preview::advise(&preview.advice);
             });
         }
-        let preview = preview::of_bindings(&admin, &[], from_ref(&binding), self.strict).await?;
+        let preview = preview::of_bindings(&admin, &edits, self.strict).await?;
         if self.strict && preview.objections().next().is_some() {
             preview::note(&preview);
             anyhow::bail!(Coded(
@@ -228,7 +231,13 @@ impl Unbind {
                 "the binding was not removed, because of --strict".to_owned()
             ));
         }
-        admin.remove_binding(&binding, self.rejects.allow_rejects).await?;
+        admin
+            .call(RemoveBinding {
+                binding: binding.id(),
+                allow_rejects: self.rejects.allow_rejects,
+                expect: None,
+            })
+            .await?;
         confirm(global.output, &format!("{}: binding removed", describe_id(&binding)))?;
         preview::note(&preview);
         Ok(())
@@ -273,13 +282,14 @@ impl Bind {
         binding.all_consumers = match self.all_consumers {
             Some(chosen) => chosen,
             None if binding.group.is_some() => {
-                let existing = admin.bindings().await?;
+                let existing = admin.call(ListBindings {}).await?;
                 existing.iter().find(|old| old.group == binding.group).is_none_or(|old| old.all_consumers)
             }
             None => false,
         };
         if self.dry_run {
-            let preview = admin.preview_binding(&binding, self.count).await?;
+            let route = PreviewBinding { count: self.count.try_into().ok(), timeout: None };
+            let preview = admin.call_with(route, &binding).await?;
             return output::result(global.output, &preview, |preview| {
                 print_preview(preview, self.on_failure);
                 preview::print(&preview.subscriptions);
@@ -288,12 +298,12 @@ impl Bind {
             });
         }
         let classes: Vec<&str> = binding.filters.iter().map(FilterSpec::class).collect();
-        let registered = admin.extensions().await?;
+        let registered = admin.call(ListExtensions {}).await?;
         let is_missing = |class: &str| registered.iter().all(|extension| extension.class != class);
         let missing: Vec<&str> = classes.iter().copied().filter(|class| is_missing(class)).collect();
         if let Some(first) = missing.first().filter(|_| !self.force)
             && let Some(replaced) =
-                admin.bindings().await?.iter().find(|old| selectors(old) == selectors(&binding))
+                admin.call(ListBindings {}).await?.iter().find(|old| selectors(old) == selectors(&binding))
             && !replaced.filters.iter().any(|filter| is_missing(filter.class()))
         {
             let reason = format!(
@@ -304,7 +314,8 @@ impl Bind {
             anyhow::bail!(Coded(ErrorCode::NeedsForce, reason));
         }
         // Afterwards, the messages that it rejects may be gone.
-        let preview = preview::of_bindings(&admin, from_ref(&binding), &[], self.strict).await?;
+        let edits = BindingEdits { bindings: vec![binding.clone()], remove: Vec::new() };
+        let preview = preview::of_bindings(&admin, &edits, self.strict).await?;
         if self.strict && (preview.objections().next().is_some() || !missing.is_empty()) {
             preview::note(&preview);
             missing.iter().for_each(|class| {
@@ -315,8 +326,8 @@ impl Bind {
                 "the binding was not set, because of --strict".to_owned()
             ));
         }
-        let overrides = Overrides { force: self.force, allow_rejects: self.rejects.allow_rejects };
-        let change = admin.put_binding(&binding, None, overrides).await?;
+        let route = SetBinding { force: self.force, allow_rejects: self.rejects.allow_rejects, expect: None };
+        let change = admin.call_with(route, &binding).await?;
         let scope = match &binding.group {
             Some(group) if binding.all_consumers => format!("all consumers of {group}"),
             Some(group) => format!("class filter consumers of {group}"),

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use anyhow::ensure;
 use clap::Subcommand;
 use weir_client::admin::model::GatewayInit;
+use weir_client::admin::routes::{ForgetInstance, GetGateway, InitGateway};
 use weir_server::serve::shared_state;
 
 use super::config::ConfigArgs;
@@ -55,7 +56,7 @@ impl Gateway {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         match self {
             Self::Status => {
-                output::result(global.output, &global.admin()?.gateway_status().await?, status::print)
+                output::result(global.output, &global.admin()?.call(GetGateway {}).await?, status::print)
             }
             Self::Check { file, server } => {
                 let mut sources = server.sources()?;
@@ -72,7 +73,7 @@ impl Gateway {
                 });
             }),
             Self::Forget { name } => {
-                global.admin()?.forget_gateway_instance(&name).await?;
+                global.admin()?.call(ForgetInstance { instance: name.clone() }).await?;
                 output::result(global.output, &serde_json::json!({ "forgotten": name }), |_| {
                     output::line(&format!("forgot instance {name}"));
                 })
@@ -89,5 +90,5 @@ async fn init(args: &ConfigArgs, global: &GlobalOptions) -> anyhow::Result<Gatew
         }
         ensure!(!args.is_given(), "this configuration has no gateway.state");
     }
-    Ok(global.admin()?.init_gateway_state().await?)
+    Ok(global.admin()?.call(InitGateway {}).await?)
 }

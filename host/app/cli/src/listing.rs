@@ -1,8 +1,9 @@
 //! `weir listing`: commands that choose and try the lister.
 
 use clap::{Args, Subcommand};
-use weir_client::admin::ListingQuery;
-use weir_client::admin::model::{ActiveLister, ListingChange, ListingPreview};
+use weir_client::admin::join_properties;
+use weir_client::admin::model::{ActiveLister, ListingChange, ListingPreview, ManifestLister};
+use weir_client::admin::routes::{DiffLister, GetLister, PreviewListing, ResetLister, SetLister};
 
 use super::config_argument::read_config;
 use super::global_options::GlobalOptions;
@@ -66,27 +67,26 @@ impl Listing {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let admin = global.admin()?;
         let lister = match self {
-            Self::Show => admin.lister().await?,
+            Self::Show => admin.call(GetLister {}).await?,
             Self::Use { class, config, dry_run } => {
-                let config = config.as_deref().map(read_config).transpose()?;
+                let lister =
+                    ManifestLister { class, config: config.as_deref().map(read_config).transpose()? };
                 if dry_run {
-                    return print_diff(global, &admin.diff_lister(Some(&class), config.as_ref()).await?);
+                    return print_diff(global, &admin.call_with(DiffLister::default(), &Some(lister)).await?);
                 }
-                admin.use_lister(&class, config.as_ref()).await?
+                admin.call_with(SetLister::default(), &lister).await?
             }
             Self::Reset { dry_run: true } => {
-                return print_diff(global, &admin.diff_lister(None, None).await?);
+                return print_diff(global, &admin.call_with(DiffLister::default(), &None).await?);
             }
-            Self::Reset { dry_run: false } => admin.reset_lister().await?,
-            Self::Try(client) => {
-                key_value::map(&client.properties)?;
-                let mut query = ListingQuery::default();
-                query.role = client.role.as_deref();
-                query.properties = &client.properties;
-                query.client_version = client.client_version.as_deref();
-                query.pattern = client.pattern.as_deref();
-                query.limit = Some(client.limit);
-                let listed = admin.preview_listing(&client.namespace, &query).await?;
+            Self::Reset { dry_run: false } => admin.call(ResetLister::default()).await?,
+            Self::Try(TryListing { namespace, role, properties, client_version, pattern, limit }) => {
+                key_value::map(&properties)?;
+                let (tenant, namespace) = arguments::split_namespace(&namespace);
+                let (properties, limit) = (Some(join_properties(&properties)), limit.try_into().ok());
+                let route =
+                    PreviewListing { tenant, namespace, role, properties, client_version, pattern, limit };
+                let listed = admin.call(route).await?;
                 return output::result(global.output, &listed, print_preview);
             }
         };
@@ -96,7 +96,7 @@ impl Listing {
     }
 }
 
-fn print_lister(ActiveLister { class, origin, configured, listings }: &ActiveLister) {
+fn print_lister(ActiveLister { class, origin, configured, listings, .. }: &ActiveLister) {
     output::line(&match origin.as_str() {
         "file" => format!("topics are listed by {class} (listing.class)"),
         _ if class == configured => format!("topics are listed by {class}, as set through the API"),

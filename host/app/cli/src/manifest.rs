@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::Value;
 use weir_client::AdminError;
-use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{Binding, ErrorCode, Plan, PlannedChange};
+use weir_client::admin::routes::{ApplyManifest, DiffManifest, ExportManifest};
 
 use super::failure::Coded;
 use super::filter::describe_filters;
@@ -72,7 +72,7 @@ pub(super) struct Diff {
 impl Export {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let (admin, Location { directory, tenant }) = (global.admin_showing_progress(true)?, self.location);
-        let mut manifest = admin.manifest(tenant.as_deref(), self.running).await?;
+        let mut manifest = admin.call(ExportManifest { tenant, running: self.running, all: true }).await?;
         let file = write::write(&directory, &mut manifest, &admin).await?;
         output::result(global.output, &manifest, |manifest| {
             let classes = pluralize(manifest.extensions.len() as u64, "extension", "extensions");
@@ -102,22 +102,26 @@ impl Apply {
 
     /// Compares on `count` messages, or else applies.
     async fn send(self, global: &GlobalOptions, count: Option<u64>) -> anyhow::Result<Plan> {
-        let (admin, mut options) = (global.admin_showing_progress(true)?, ManifestOptions::default());
+        let admin = global.admin_showing_progress(true)?;
         let mut files = read::Files::read(&self.location.directory)?;
-        (options.tenant, options.prune, options.force, options.count) =
-            (self.location.tenant, self.prune, self.force, count);
-        if let Some(name) = &options.tenant {
+        let (tenant, prune, force) = (self.location.tenant, self.prune, self.force);
+        let diff = |count: u64| DiffManifest {
+            tenant: tenant.clone(),
+            prune,
+            force,
+            count: count.try_into().ok(),
+            timeout: None,
+        };
+        if let Some(name) = &tenant {
             tenant::complete(&mut files.manifest, name);
         }
-        let mut artifacts = files.load_artifacts(&admin, options.tenant.as_deref(), global.output).await?;
+        let mut artifacts = files.load_artifacts(&admin, tenant.as_deref(), global.output).await?;
         let tables = files.load_tables(&admin, artifacts.iter().map(|it| it.len() as u64).sum()).await?;
         artifacts.extend(tables);
         if self.prune
             && let Some(ignored) = read::nested_bindings(&self.location.directory)
         {
-            let mut brief = options.clone();
-            brief.count = Some(1);
-            let plan = admin.diff_manifest(&files.manifest, &artifacts, &brief).await;
+            let plan = admin.send_manifest(diff(1), &files.manifest, &artifacts).await;
             let changes = plan.map_err(|error| files.locate(error))?.changes;
             if let Some(removal) = changes.iter().find(|it| it.kind == "binding" && it.after.is_null()) {
                 anyhow::bail!(
@@ -129,12 +133,21 @@ impl Apply {
             }
         }
         let sent = match count {
-            Some(_) => admin.diff_manifest(&files.manifest, &artifacts, &options).await,
+            Some(count) => admin.send_manifest(diff(count), &files.manifest, &artifacts).await,
             None => {
-                (options.preview, options.strict) = (true, self.strict);
-                options.allow_rejects = self.rejects.allow_rejects;
-                options.preview_timeout = (!self.strict).then_some(preview::CHECK_TIMEOUT);
-                admin.apply_manifest(&files.manifest, &artifacts, &options).await
+                let (strict, allow_rejects) = (self.strict, self.rejects.allow_rejects);
+                let timeout = (!strict).then_some(preview::CHECK_TIMEOUT.as_secs());
+                let route = ApplyManifest {
+                    tenant,
+                    prune,
+                    force,
+                    strict,
+                    allow_rejects,
+                    timeout,
+                    preview: true,
+                    ..Default::default()
+                };
+                admin.send_manifest(route, &files.manifest, &artifacts).await
             }
         };
         if let Err(AdminError::Refused { code: ErrorCode::StrictRefusal, problems, .. }) = &sent {
@@ -164,15 +177,17 @@ impl Diff {
     }
 }
 
-/// Prints the differences for one item, which a command has put into a manifest.
+/// Prints the differences for one class or table, which a command has put into a manifest.
 pub(super) async fn preview_part(
-    admin: &weir_client::Admin,
     global: &GlobalOptions,
+    name: &str,
     wanted: &weir_client::admin::model::Manifest,
     files: &[bytes::Bytes],
-    options: &ManifestOptions,
+    force: bool,
 ) -> anyhow::Result<()> {
-    let mut plan = match admin.diff_manifest(wanted, files, options).await {
+    let tenant = name.split_once('@').map(|(_, tenant)| tenant.to_owned());
+    let route = DiffManifest { tenant, force, ..Default::default() };
+    let mut plan = match global.admin()?.send_manifest(route, wanted, files).await {
         // The user has written no manifest, so its items need no names.
         Err(AdminError::Refused { code, problems, .. }) if !problems.is_empty() => {
             let reasons = Vec::from_iter(problems.into_iter().map(|problem| problem.reason));

@@ -4,6 +4,7 @@ use clap::Subcommand;
 use weir_client::admin::model::{
     Decision, Explanation, FilterVerdict, MessageDiagnosis, PathValues, TableRead, build_label,
 };
+use weir_client::admin::routes::DiagnoseMessage;
 
 use super::arguments;
 use super::global_options::GlobalOptions;
@@ -62,8 +63,8 @@ impl Message {
             Self::Peek { peek, message } => peek.run(message.as_deref(), Conditions::default(), global).await,
             Self::Find { peek, conditions } => peek.run(None, conditions, global).await,
             Self::Why { topic, message, subscription, reevaluate } => {
-                let diagnosis =
-                    global.admin()?.explain_message(&topic, &subscription, &message, reevaluate).await?;
+                let route = DiagnoseMessage { topic, subscription, message, again: reevaluate };
+                let diagnosis = global.admin()?.call(route).await?;
                 output::result(global.output, &diagnosis, print)
             }
         }

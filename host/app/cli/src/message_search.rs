@@ -4,8 +4,9 @@ pub(super) mod sample_line;
 
 use anyhow::bail;
 use clap::Args;
-use weir_client::admin::MessageQuery;
+use weir_client::admin::join_properties;
 use weir_client::admin::model::{ErrorCode, StoredMessage, StoredMessages};
+use weir_client::admin::routes::SearchMessages;
 
 use super::failure::Coded;
 use super::global_options::GlobalOptions;
@@ -56,13 +57,16 @@ impl Peek {
         global: &GlobalOptions,
     ) -> anyhow::Result<()> {
         key_value::map(&conditions.properties)?;
-        let mut query = MessageQuery::new(&self.topic).count(id.map_or(self.count, |_| MAX_COUNT));
-        query.message = id;
-        query.role = self.role.as_deref();
-        query.key = conditions.key.as_deref();
-        query.properties = &conditions.properties;
-        query.payload = conditions.payload.as_deref();
-        let found = global.admin()?.messages(&query).await?;
+        let route = SearchMessages {
+            topic: self.topic.clone(),
+            count: id.map_or(self.count, |_| MAX_COUNT).try_into().ok(),
+            message: id.map(str::to_owned),
+            role: self.role.clone(),
+            key: conditions.key.clone(),
+            properties: Some(join_properties(&conditions.properties)),
+            payload: conditions.payload.clone(),
+        };
+        let found = global.admin()?.call(route).await?;
         if let Some(id) = id.filter(|_| found.messages.is_empty()) {
             let reason = absence(&found).unwrap_or_else(|| {
                 "the topic does not store it, or it is not its message's first chunk; if it is in quarantine, use `weir quarantine show`".to_owned()

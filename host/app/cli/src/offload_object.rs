@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
+use weir_client::admin::routes::ClaimObjects;
 use weir_store::object::{ObjectMetadata, VerifiedObject, verify};
 
 use super::global_options::GlobalOptions;
@@ -32,7 +33,7 @@ impl Object {
         match self {
             Self::Inspect { file } => print(&inspect(&file)?, global.output),
             Self::Claim => {
-                global.admin()?.claim_objects().await?;
+                global.admin()?.call(ClaimObjects {}).await?;
                 output::confirm(global.output, "the server now deletes the objects that it no longer needs")
             }
         }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use weir_client::Admin;
-use weir_client::admin::model::{Binding, ChangePreview, LookupCounts, SubscriptionChange};
+use weir_client::admin::model::{BindingEdits, ChangePreview, LookupCounts, SubscriptionChange};
+use weir_client::admin::routes::DiffBindings;
 
 use super::output::{self, pluralize};
 
@@ -31,13 +32,12 @@ pub(super) struct Rejects {
 /// Previews a change of bindings. A failure must prevent only a strict change, so it is otherwise part of the result.
 pub(super) async fn of_bindings(
     admin: &Admin,
-    set: &[Binding],
-    remove: &[Binding],
+    edits: &BindingEdits,
     is_strict: bool,
 ) -> anyhow::Result<ChangePreview> {
     let (timeout, mut preview) =
         (if is_strict { STRICT_TIMEOUT } else { CHECK_TIMEOUT }, ChangePreview::default());
-    let request = admin.diff_bindings(set, remove, timeout);
+    let request = admin.call_with(DiffBindings { count: None, timeout: Some(timeout.as_secs()) }, edits);
     let reason = match tokio::time::timeout(timeout + ANSWER_TIMEOUT, request).await {
         Ok(Ok(preview)) => return Ok(preview),
         // The change itself is invalid.

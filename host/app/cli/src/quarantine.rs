@@ -2,8 +2,9 @@
 
 use anyhow::bail;
 use clap::{ArgGroup, Args, Subcommand};
-use weir_client::QuarantineTarget;
 use weir_client::admin::model::{ErrorCode, MessageView, QuarantineChanged, Quarantined, QuarantinedMessage};
+use weir_client::admin::routes::{DropQuarantined, GetQuarantined, ListQuarantine, ReleaseQuarantined};
+use weir_model::route::Route;
 
 use super::arguments;
 use super::failure::Coded;
@@ -93,21 +94,14 @@ pub(super) struct MessageSelector {
     all: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum QuarantineAction<'a> {
-    Release { ignore_quota: bool },
-    ReleaseTo { to: &'a str, force: bool },
-    Drop,
-}
-
 impl Quarantine {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         match self {
             Self::List { topic, subscription, number } => {
-                list(global, &topic, subscription.as_deref(), number).await
+                list(global, ListQuarantine { topic, subscription, ..Default::default() }, number).await
             }
             Self::Show { topic, message, subscription, as_sample } => {
-                let found = global.admin()?.quarantined_message(&topic, &subscription, &message).await?;
+                let found = global.admin()?.call(GetQuarantined { topic, subscription, message }).await?;
                 if as_sample {
                     print_sample(&found)
                 } else {
@@ -115,25 +109,33 @@ impl Quarantine {
                 }
             }
             Self::Release { selector, to, force, ignore_quota } => {
-                let action = to.as_deref().map(|to| QuarantineAction::ReleaseTo { to, force });
-                change(global, &selector, action.unwrap_or(QuarantineAction::Release { ignore_quota })).await
+                let verb = to.as_ref().map_or("released".to_owned(), |to| format!("released to {to}"));
+                let release =
+                    |DropQuarantined { topic, subscription, message, all, expect }| ReleaseQuarantined {
+                        topic,
+                        subscription,
+                        message,
+                        all,
+                        expect,
+                        to: to.clone(),
+                        force,
+                        ignore_quota,
+                    };
+                change(global, selector, &verb, release).await
             }
-            Self::Drop(selector) => change(global, &selector, QuarantineAction::Drop).await,
+            Self::Drop(selector) => change(global, selector, "dropped", |route| route).await,
         }
     }
 }
 
-async fn list(
-    global: &GlobalOptions,
-    topic: &str,
-    subscription: Option<&str>,
-    number: u64,
-) -> anyhow::Result<()> {
+async fn list(global: &GlobalOptions, route: ListQuarantine, number: u64) -> anyhow::Result<()> {
     let admin = global.admin()?;
     let limit = usize::try_from(number).unwrap_or(usize::MAX);
     let (mut found, mut next) = (Vec::new(), None);
     while found.len() < limit {
-        let page = admin.quarantine(topic, subscription, next.as_deref(), limit - found.len()).await?;
+        let page = admin
+            .call(ListQuarantine { after: next, limit: Some(limit - found.len()), ..route.clone() })
+            .await?;
         found.extend(page.messages);
         next = page.next;
         if next.is_none() {
@@ -151,7 +153,7 @@ fn print_list(found: &[Quarantined]) {
     let mut table = Table::new(&["message", "subscription", "since", "attempts", "kind", "class", "reason"]);
     for message in found {
         table.row([
-            message.id.clone(),
+            message.id.clone() + if message.released { " (released)" } else { "" },
             message.subscription.clone(),
             output::format_time(message.since),
             message.times.to_string(),
@@ -163,38 +165,17 @@ fn print_list(found: &[Quarantined]) {
     table.print();
 }
 
-async fn change(
+/// Sends one request for each selected message, or one for all. `route` makes it from the drop of that selection.
+async fn change<R: Route<Body = (), Response = QuarantineChanged>>(
     global: &GlobalOptions,
-    selector: &MessageSelector,
-    change: QuarantineAction<'_>,
+    MessageSelector { topic, subscription, messages, all }: MessageSelector,
+    verb: &str,
+    route: impl Fn(DropQuarantined) -> R,
 ) -> anyhow::Result<()> {
-    let admin = global.admin()?;
-    let verb = match change {
-        QuarantineAction::Release { .. } => "released",
-        QuarantineAction::ReleaseTo { to, .. } => &format!("released to {to}"),
-        QuarantineAction::Drop => "dropped",
-    };
-    let MessageSelector { topic, subscription, .. } = selector;
-    let targets: Vec<QuarantineTarget<'_>> = match selector.all {
-        true => vec![QuarantineTarget::All],
-        false => selector.messages.iter().map(|message| QuarantineTarget::Message(message)).collect(),
-    };
-    let mut changed = QuarantineChanged::default();
-    for target in targets {
-        let result = match change {
-            QuarantineAction::Release { ignore_quota } => {
-                admin
-                    .clone()
-                    .ignoring_quota(ignore_quota)
-                    .release_quarantined(topic, subscription, target)
-                    .await
-            }
-            QuarantineAction::ReleaseTo { to, force } => {
-                admin.release_quarantined_to(topic, subscription, target, to, force).await
-            }
-            QuarantineAction::Drop => admin.drop_quarantined(topic, subscription, target).await,
-        };
-        match result {
+    let (admin, mut changed) = (global.admin()?, QuarantineChanged::default());
+    for message in messages.into_iter().map(Some).chain(all.then_some(None)) {
+        let (topic, subscription) = (topic.clone(), subscription.clone());
+        match admin.call(route(DropQuarantined { topic, subscription, message, all, expect: None })).await {
             Ok(result) => {
                 super::preview::warn(&result.warnings);
                 changed.messages += result.messages;

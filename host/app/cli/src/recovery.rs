@@ -5,7 +5,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use serde::Serialize;
-use weir_client::Admin;
 use weir_client::admin::model::{ErrorCode, OffsetReset, Recovery, Rewind, Rollback};
 use weir_text::ShellCommand;
 
@@ -28,11 +27,6 @@ pub(super) struct Recover {
 }
 
 impl Recover {
-    /// Returns the client for the rollback.
-    pub(super) fn admin(self, global: &GlobalOptions) -> anyhow::Result<Admin> {
-        Ok(global.admin()?.recovering(self.rewind))
-    }
-
     /// Prints the recovery. Fails afterwards if that is incomplete, or an instance has not confirmed the rollback.
     pub(super) fn report(
         self,

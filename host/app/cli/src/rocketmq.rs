@@ -1,6 +1,7 @@
 //! `weir rocketmq`: commands that inspect RocketMQ topics.
 
 use clap::Subcommand;
+use weir_client::admin::routes::ListRocketmqTopics;
 
 use super::global_options::GlobalOptions;
 use super::output::{self, Format, Table};
@@ -19,7 +20,7 @@ pub(super) enum Rocketmq {
 impl Rocketmq {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let Self::Topics { topic } = self;
-        let topics = global.admin()?.rocketmq_topics(topic.as_deref()).await?;
+        let topics = global.admin()?.call(ListRocketmqTopics { topic }).await?;
         if global.output == Format::Json {
             return output::json(&topics);
         }

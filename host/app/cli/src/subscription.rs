@@ -2,6 +2,10 @@
 
 use clap::{Args, Subcommand};
 use weir_client::admin::model::{Notice, SubscriptionSummary, timestamp};
+use weir_client::admin::routes::{
+    AssignSubscription, DeleteSubscription, ListSubscriptions, PauseDelivery, RecoverSubscription,
+    ResumeDelivery, RewindSubscription,
+};
 
 use super::global_options::GlobalOptions;
 use super::output::{self, Table, confirm, or_dash};
@@ -92,16 +96,16 @@ pub(super) struct Subscriber {
 
 impl Subscriber {
     async fn set_paused(self, global: &GlobalOptions, is_paused: bool) -> anyhow::Result<()> {
-        let (admin, topic, name) =
-            (global.admin()?, self.topic.unwrap_or_default(), self.subscription.unwrap_or_default());
-        match (&self.group, is_paused) {
-            (Some(group), true) => admin.pause_group(group).await?,
-            (Some(group), false) => admin.resume_group(group).await?,
-            (None, true) => admin.pause_subscription(&topic, &name).await?,
-            (None, false) => admin.resume_subscription(&topic, &name).await?,
+        let Self { topic, subscription, group } = self;
+        let subject = match (&subscription, &topic) {
+            (Some(name), Some(topic)) => format!("subscription {name} of {topic}"),
+            _ => format!("RocketMQ group {}", group.as_deref().unwrap_or_default()),
+        };
+        if is_paused {
+            global.admin()?.call(PauseDelivery { topic, subscription, group, expect: None }).await?;
+        } else {
+            global.admin()?.call(ResumeDelivery { topic, subscription, group, expect: None }).await?;
         }
-        let subject =
-            self.group.map_or(format!("subscription {name} of {topic}"), |it| format!("RocketMQ group {it}"));
         confirm(global.output, &format!("{subject}: {}", if is_paused { "paused" } else { "resumed" }))
     }
 }
@@ -111,50 +115,54 @@ impl Subscription {
         let admin = global.admin()?;
         match self {
             Self::List { topic } => {
-                output::result(global.output, &admin.subscriptions(&topic).await?, |all| print(all))
+                let all = admin.call(ListSubscriptions { topic, subscription: None }).await?;
+                output::result(global.output, &all, |all| print(all))
             }
             Self::Pause(which) => which.set_paused(global, true).await,
             Self::Resume(which) => which.set_paused(global, false).await,
             Self::Rewind {
                 which: Selector { topic, subscription },
                 to,
-                missed_since: Some(since),
-                ignore_quota,
-                ..
-            } => {
-                let admin = admin.ignoring_quota(ignore_quota);
-                recovery::report_by_hand(
-                    global,
-                    &admin.recover_subscription(&topic, &subscription, since, to.as_deref()).await?,
-                )
-            }
-            Self::Rewind {
-                which: Selector { topic, subscription },
-                to,
-                missed_since: None,
+                missed_since,
                 force,
                 ignore_quota,
             } => {
-                let (admin, to) =
-                    (admin.ignoring_quota(ignore_quota), to.unwrap_or_else(|| "earliest".to_owned()));
-                admin.rewind_subscription(&topic, &subscription, &to, force).await?;
-                let only = moved_partitions(&to).map(|it| format!(", only in {it}")).unwrap_or_default();
-                let to = to.parse().map_or(to, output::format_time);
-                confirm(
-                    global.output,
-                    &format!("subscription {subscription} of {topic}: moved to {to}{only}"),
-                )
+                if let Some(since) = missed_since {
+                    let route = RecoverSubscription {
+                        topic,
+                        subscription,
+                        since,
+                        position: to,
+                        ignore_quota,
+                        expect: None,
+                    };
+                    return recovery::report_by_hand(global, &admin.call(route).await?);
+                }
+                let position = to.unwrap_or_else(|| "earliest".to_owned());
+                let only =
+                    moved_partitions(&position).map(|it| format!(", only in {it}")).unwrap_or_default();
+                let to = position.parse().map_or(position.clone(), output::format_time);
+                let text = format!("subscription {subscription} of {topic}: moved to {to}{only}");
+                let route = RewindSubscription {
+                    topic,
+                    subscription,
+                    position,
+                    force,
+                    ignore_quota,
+                    ..Default::default()
+                };
+                admin.call(route).await?;
+                confirm(global.output, &text)
             }
             Self::Assign { which: Selector { topic, subscription }, role } => {
-                admin.assign_subscription(&topic, &subscription, &role).await?;
-                confirm(
-                    global.output,
-                    &format!("subscription {subscription} of {topic}: serves the role {role}"),
-                )
+                let text = format!("subscription {subscription} of {topic}: serves the role {role}");
+                admin.call(AssignSubscription { topic, subscription, role, expect: None }).await?;
+                confirm(global.output, &text)
             }
             Self::Delete { which: Selector { topic, subscription }, force } => {
-                admin.delete_subscription(&topic, &subscription, force).await?;
-                confirm(global.output, &format!("subscription {subscription} of {topic}: deleted"))
+                let text = format!("subscription {subscription} of {topic}: deleted");
+                admin.call(DeleteSubscription { topic, subscription, force, expect: None }).await?;
+                confirm(global.output, &text)
             }
         }
     }

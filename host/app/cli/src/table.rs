@@ -6,10 +6,10 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use weir_client::Admin;
-use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{
-    Manifest, ManifestTable, TableDetails, TableList, TableOptions, TableVersion, build_label,
+    Manifest, ManifestTable, TableDetails, TableList, TableVersion, build_label,
 };
+use weir_client::admin::routes::{GetRow, GetTable, ListTables, PutTable, RemoveTable, RollBackTable};
 
 use super::arguments::{self, format_max_age};
 use super::global_options::GlobalOptions;
@@ -105,10 +105,12 @@ impl Table {
         let (admin, format) = (global.admin()?, global.output);
         match self {
             Self::Put(put) => put.run(&admin, global).await,
-            Self::List => output::result(format, &admin.tables().await?, print_list),
-            Self::Show(Name { name }) => output::result(format, &admin.table(&name).await?, print_details),
+            Self::List => output::result(format, &admin.call(ListTables {}).await?, print_list),
+            Self::Show(Name { name }) => {
+                output::result(format, &admin.call(GetTable { table: name }).await?, print_details)
+            }
             Self::Get { table, key } => {
-                output::result(format, &admin.table_row(&table.name, &key).await?, |row| {
+                output::result(format, &admin.call(GetRow { table: table.name, key }).await?, |row| {
                     let mut table = output::Table::new(&["column", "value"]);
                     table.pairs(
                         row.iter().map(|(column, value): (_, &Value)| (column.as_str(), value.to_string())),
@@ -117,7 +119,14 @@ impl Table {
                 })
             }
             Self::Rollback { table, to, recover } => {
-                let rollback = recover.admin(global)?.roll_back_table(&table.name, to.as_deref()).await?;
+                let route = RollBackTable {
+                    table: table.name,
+                    to,
+                    allow_unconfirmed: true,
+                    recover: recover.rewind,
+                    expect: None,
+                };
+                let rollback = admin.call(route).await?;
                 output::confirm(
                     format,
                     &describe_change(&rollback.restored.outcome, &rollback.restored.table),
@@ -125,7 +134,7 @@ impl Table {
                 recover.report(global, &rollback)
             }
             Self::Remove(Name { name }) => {
-                admin.remove_table(&name).await?;
+                admin.call(RemoveTable { table: name.clone(), expect: None }).await?;
                 output::confirm(format, &format!("removed the table {name}"))
             }
         }
@@ -134,7 +143,7 @@ impl Table {
 
 impl Put {
     async fn run(mut self, admin: &Admin, global: &GlobalOptions) -> anyhow::Result<()> {
-        let server = admin.tables().await?;
+        let server = admin.call(ListTables {}).await?;
         let file = table_file::read(
             &self.file,
             weir_table::max_file_bytes(self.format.as_deref(), server.max_size),
@@ -148,15 +157,13 @@ impl Put {
         };
         self.format = options.format_of(&self.file, &file).map(str::to_owned);
         if self.dry_run {
-            return self.preview(admin, global, file).await;
+            return self.preview(global, file).await;
         }
-        let mut options = TableOptions::default();
-        (options.key, options.max_age, options.expect_rows, options.force) =
-            (self.key, self.max_age, self.expect_rows, self.force);
-        options.format = self.format;
-        options.encoding = self.encoding;
-        options.columns = self.columns.map(|names| names.join(","));
-        let change = admin.put_table(&self.table.name, file, &options).await?;
+        let Self { key, max_age, expect_rows, force, format, encoding, .. } = self;
+        let (table, columns) = (self.table.name, self.columns.map(|names| names.join(",")));
+        let route =
+            PutTable { table, key, max_age, expect_rows, force, format, encoding, columns, expect: None };
+        let change = admin.put_table(route, file).await?;
         output::result(global.output, &change, |change| {
             output::line(&describe_change(&change.outcome, &change.table));
             change.listings.iter().for_each(|listings| super::listing::print_change(listings, true));
@@ -166,18 +173,15 @@ impl Put {
     }
 
     /// Compares a manifest that has only this table.
-    async fn preview(self, admin: &Admin, global: &GlobalOptions, file: Bytes) -> anyhow::Result<()> {
-        let (mut table, mut wanted, mut options) =
-            (ManifestTable::default(), Manifest::default(), ManifestOptions::default());
-        (options.tenant, options.force) =
-            (self.table.name.split_once('@').map(|(_, tenant)| tenant.to_owned()), self.force);
+    async fn preview(self, global: &GlobalOptions, file: Bytes) -> anyhow::Result<()> {
+        let (mut table, mut wanted) = (ManifestTable::default(), Manifest::default());
         (table.name, table.key, table.max_age, table.size) =
-            (self.table.name, self.key, self.max_age, Some(file.len() as u64));
+            (self.table.name.clone(), self.key, self.max_age, Some(file.len() as u64));
         table.format = self.format;
         table.encoding = self.encoding;
         table.columns = self.columns;
         wanted.tables.push(table);
-        manifest::preview_part(admin, global, &wanted, &[file], &options).await
+        manifest::preview_part(global, &self.table.name, &wanted, &[file], self.force).await
     }
 }
 

@@ -1,14 +1,18 @@
 //! `weir topic`: commands that manage topics.
 
+pub(super) mod stats;
+
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::Value;
+use weir_client::admin::routes::{ListAllTopics, ListBindings};
 use weir_client::{Admin, Client, TopicsMode};
 use weir_model::ErrorCode;
 use weir_types::TopicName;
 
+use self::stats::TopicStats;
 use super::failure::Coded;
 use super::global_options::GlobalOptions;
 use super::output::{self, Format, Table, confirm};
@@ -126,7 +130,7 @@ impl Topic {
         let admin = global.admin()?;
         match self {
             Self::List { namespace, all: true, .. } => {
-                print_names(global, &admin.all_topics(&namespace).await?)
+                print_names(global, &all_topics(&admin, &namespace).await?)
             }
             Self::List { namespace, properties, pattern, all: false } => {
                 list(global, &namespace, &properties, pattern).await
@@ -137,9 +141,9 @@ impl Topic {
             }
             Self::Stats { topic } => {
                 if global.output == Format::Json {
-                    return output::json(&admin.stats(&topic).await?);
+                    return output::json(&admin.stats::<Value>(&topic).await?);
                 }
-                let properties = show_stats(&admin, &TopicName::new(&topic)?, print_stats).await?;
+                let properties = show_stats(&admin, &TopicName::new(&topic)?, stats::print).await?;
                 if !properties.is_empty() {
                     output::line("");
                     let mut table = Table::new(&["property", "value"]);
@@ -202,7 +206,7 @@ impl TopicUpdate {
 async fn show_stats(
     admin: &Admin,
     topic: &TopicName,
-    print: impl FnOnce(&Value),
+    print: impl FnOnce(&TopicStats),
 ) -> anyhow::Result<BTreeMap<String, String>> {
     print(&admin.stats(topic.as_str()).await?);
     // Partitions share the properties of their topic.
@@ -212,7 +216,7 @@ async fn show_stats(
 
 /// Returns a note for each binding that remains after a topic was deleted.
 async fn remaining_binding_notes(admin: &Admin, topic: &str) -> Vec<String> {
-    let bindings = match admin.bindings().await {
+    let bindings = match admin.call(ListBindings {}).await {
         Ok(bindings) => bindings,
         // A server other than weir has no bindings.
         Err(error) if error.status().is_some_and(|status| status.as_u16() == 404) => Vec::new(),
@@ -260,6 +264,12 @@ async fn list(
     print_names(global, &topics)
 }
 
+/// Lists all topics of a valid `tenant/namespace`, without the lister.
+pub(super) async fn all_topics(admin: &Admin, namespace: &str) -> anyhow::Result<Vec<String>> {
+    let (tenant, namespace) = arguments::split_namespace(namespace);
+    Ok(admin.call(ListAllTopics { tenant, namespace }).await?)
+}
+
 fn print_names(global: &GlobalOptions, topics: &[String]) -> anyhow::Result<()> {
     output::result(global.output, &topics, |topics| topics.iter().for_each(|topic| output::line(topic)))
 }
@@ -285,79 +295,6 @@ async fn matching(
         TopicName::new(topic).is_ok_and(|topic| anchored.is_match(topic.base().without_domain()))
     };
     Ok(list.topics.into_iter().filter(matches).collect())
-}
-
-/// Prints the topic's totals, then a row for each subscription of the topic or of each partition.
-fn print_stats(stats: &Value) {
-    let number = |value: &Value, name: &str| value[name].as_u64().unwrap_or(0).to_string();
-    let mut totals =
-        Table::new(&["messages in", "bytes in", "messages out", "bytes out", "stored bytes", "dropped"]);
-    let counters = ["msgInCounter", "bytesInCounter", "msgOutCounter", "bytesOutCounter", "storageSize"];
-    let [messages_in, bytes_in, messages_out, bytes_out, stored] = counters.map(|name| number(stats, name));
-    // Only non-persistent topics drop messages, when consumers are too slow or absent.
-    let dropped =
-        stats["msgDropCounter"].as_u64().map_or_else(|| "-".to_owned(), |dropped| dropped.to_string());
-    totals.row([messages_in, bytes_in, messages_out, bytes_out, stored, dropped]);
-    totals.print();
-    let partitions: Vec<(&str, &Value)> = match stats["partitions"].as_object() {
-        Some(partitions) => partitions.iter().map(|(name, stats)| (name.as_str(), stats)).collect(),
-        None => vec![("", stats)],
-    };
-    let mut table = Table::new(&[
-        "subscription",
-        "type",
-        "consumers",
-        "backlog",
-        "unacked",
-        "accepted",
-        "rejected",
-        "rescheduled",
-        "failed",
-        "withheld",
-        "quarantined",
-        "paused",
-    ]);
-    let (mut rows, mut warnings) = (0, Vec::new());
-    for (partition, stats) in partitions {
-        let index = partition.rsplit_once("-partition-").map_or("", |(_, index)| index);
-        for (name, subscription) in stats["subscriptions"].as_object().into_iter().flatten() {
-            let name = if index.is_empty() { name.clone() } else { format!("{name} [{index}]") };
-            warnings.extend(subscription["warning"].as_str().map(|text| format!("warning: {name}: {text}")));
-            let failed: u64 = ["Delivered", "Withheld", "Discarded"]
-                .iter()
-                .filter_map(|disposition| subscription[format!("filterBroke{disposition}MsgCount")].as_u64())
-                .sum();
-            table.row([
-                name,
-                subscription["type"].as_str().unwrap_or_default().to_owned(),
-                subscription["consumers"].as_array().map_or(0, Vec::len).to_string(),
-                number(subscription, "msgBacklog"),
-                number(subscription, "unackedMessages"),
-                number(subscription, "filterAcceptedMsgCount"),
-                number(subscription, "filterRejectedMsgCount"),
-                number(subscription, "filterRescheduledMsgCount"),
-                failed.to_string(),
-                number(subscription, "withheldMsgNow"),
-                number(subscription, "quarantinedMsgNow"),
-                paused(&subscription["paused"]),
-            ]);
-            rows += 1;
-        }
-    }
-    if rows > 0 {
-        output::line("");
-        table.print();
-    }
-    warnings.iter().for_each(|warning| output::note(warning));
-}
-
-/// Formats the reason and start time of a delivery pause.
-fn paused(paused: &Value) -> String {
-    match (paused["reason"].as_str(), paused["since"].as_u64()) {
-        (None, _) => "-".to_owned(),
-        (Some(reason), None) => reason.to_owned(),
-        (Some(reason), Some(since)) => format!("since {}: {reason}", output::format_time(since)),
-    }
 }
 
 #[cfg(test)]
@@ -396,8 +333,7 @@ mod tests {
         .await;
         let mut shown = None;
         let topic = TopicName::new(TOPIC).unwrap();
-        let error =
-            show_stats(&admin, &topic, |stats| shown = stats["msgInCounter"].as_u64()).await.unwrap_err();
+        let error = show_stats(&admin, &topic, |stats| shown = Some(stats.msg_in_counter)).await.unwrap_err();
         assert_eq!(shown, Some(7));
         assert!(format!("{error:#}").contains("on fire"), "{error:#}");
     }

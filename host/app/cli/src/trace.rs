@@ -1,8 +1,8 @@
 //! `weir filter trace`: streams filter decisions.
 
 use clap::Args;
-use weir_client::TraceOptions;
 use weir_client::admin::model::{Decision, FilterVerdict, TraceLine, TraceRecord, build_label};
+use weir_client::admin::routes::TraceDecisions;
 
 use super::arguments;
 use super::global_options::GlobalOptions;
@@ -31,13 +31,8 @@ pub(super) struct Trace {
 
 impl Trace {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
-        let options = TraceOptions {
-            topic: self.topic.as_deref(),
-            subscription: self.subscription.as_deref(),
-            class: self.class.as_deref(),
-            sample: self.sample,
-        };
-        let mut lines = global.admin()?.trace(&options).await?;
+        let Self { topic, subscription, class, sample, .. } = self;
+        let mut lines = global.admin()?.stream(TraceDecisions { topic, subscription, class, sample }).await?;
         let mut remaining = self.number.unwrap_or(u64::MAX);
         while remaining > 0
             && let Some(line) = lines.next().await?

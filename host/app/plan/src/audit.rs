@@ -11,6 +11,7 @@ use weir_filter::{Binding, BindingId, Change, Target};
 use weir_model::AuditRecord;
 use weir_types::ClassName;
 
+use crate::bindings::details;
 use crate::context::Requester;
 use crate::ownership::owner_of;
 
@@ -44,7 +45,8 @@ pub fn of_commit(
     for (change, before) in changes.iter().zip(before).filter(|(change, before)| change.binding != **before) {
         let after = change.binding.as_ref();
         let action = if after.is_some() { "binding.set" } else { "binding.remove" }.to_owned();
-        records.push(AuditRecord { action, sha256: digest(after, request), ..record(change) });
+        let binding = before.as_ref().filter(|_| after.is_none()).map(|removed| details(removed).id());
+        records.push(AuditRecord { action, sha256: digest(after, request), binding, ..record(change) });
         let revision =
             Revision { role, source: &source, before: before.as_ref(), after, restores: change.restores };
         revisions.insert(

@@ -30,21 +30,17 @@ impl Quarantined {
     }
 }
 
+/// The answer to a request to a [`Cluster`].
+pub type Reply<'a, T> = BoxFuture<'a, Result<T, ToolError>>;
+
 /// The embedded broker, or the Pulsar cluster behind a gateway. Except where noted, a topic is a non-partitioned topic or
 /// one partition.
 pub trait Cluster: Send + Sync {
     /// Returns whether a role that is not a superuser has a permission.
-    fn is_granted<'a>(
-        &'a self,
-        role: &'a str,
-        permission: &'a Permission,
-    ) -> BoxFuture<'a, Result<bool, ToolError>>;
+    fn is_granted<'a>(&'a self, role: &'a str, permission: &'a Permission) -> Reply<'a, bool>;
 
     /// Returns the namespaces of a tenant, or of all tenants.
-    fn namespaces<'a>(
-        &'a self,
-        tenant: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, ToolError>>;
+    fn namespaces<'a>(&'a self, tenant: Option<&'a str>) -> Reply<'a, Vec<NamespaceName>>;
 
     /// Lists topics without the lister, including system topics.
     fn all_topics(&self, namespace: NamespaceName, mode: Mode) -> BoxFuture<'_, PlanResult<ListResponse>>;
@@ -56,32 +52,19 @@ pub trait Cluster: Send + Sync {
     fn known_topics(&self) -> Vec<TopicName>;
 
     /// Returns the number of partitions, or `None` if the name is not that of a partitioned topic.
-    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>>;
+    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> Reply<'a, Option<u32>>;
 
     /// Returns the statistics, with the reasons for paused subscriptions.
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<TopicStats, ToolError>>;
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> Reply<'a, TopicStats>;
 
     /// Returns the ledgers, and the backlogs of those `subscriptions` that exist.
-    fn positions<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscriptions: &'a [String],
-    ) -> BoxFuture<'a, Result<Positions, ToolError>>;
+    fn positions<'a>(&'a self, topic: &'a TopicName, subscriptions: &'a [String]) -> Reply<'a, Positions>;
 
     /// Moves a subscription, which disconnects its consumers.
-    fn seek<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), ToolError>>;
+    fn seek<'a>(&'a self, topic: &'a TopicName, subscription: &'a str, to: SeekTo) -> Reply<'a, ()>;
 
     /// Returns all quarantined messages of a subscription. The topic may be partitioned.
-    fn quarantined<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Quarantined>, ToolError>>;
+    fn quarantined<'a>(&'a self, topic: &'a TopicName, subscription: &'a str) -> Reply<'a, Vec<Quarantined>>;
 
     /// Returns where a base topic is known to lack retention.
     fn missing_retention<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<NoRetention>>;
@@ -92,7 +75,7 @@ pub trait Cluster: Send + Sync {
         topic: &'a TopicName,
         subscription: Option<&'a str>,
         start: Start,
-    ) -> BoxFuture<'a, Result<Replay, ToolError>>;
+    ) -> Reply<'a, Replay>;
 
     /// Returns the schemas of one topic, as filters see them.
     fn schema_source(&self) -> Arc<dyn SchemaSource>;
@@ -103,7 +86,7 @@ pub trait Cluster: Send + Sync {
         topic: &'a TopicName,
         subscription: &'a str,
         with_record: bool,
-    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>>;
+    ) -> Reply<'a, SubscriptionRoles>;
 
     /// Returns the base topic of each subscription that this instance serves. Blocks briefly.
     fn served_topics(&self) -> Vec<TopicName>;
@@ -112,7 +95,7 @@ pub trait Cluster: Send + Sync {
     fn gateway(&self) -> Option<&Gateway>;
 
     /// Returns the partitions of a partitioned topic, or else the name itself, which need not exist.
-    fn partitions<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<TopicName>, ToolError>> {
+    fn partitions<'a>(&'a self, topic: &'a TopicName) -> Reply<'a, Vec<TopicName>> {
         Box::pin(async move {
             Ok(match self.partition_count(topic).await? {
                 None => vec![topic.clone()],

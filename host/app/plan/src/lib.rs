@@ -36,6 +36,6 @@ mod topics;
 #[cfg(test)]
 mod tests;
 
-pub use cluster::{Cluster, Groups, Quarantined};
+pub use cluster::{Cluster, Groups, Quarantined, Reply};
 pub use context::{Instance, Requester};
 pub use error::{ErrorKind, PlanError, PlanResult};

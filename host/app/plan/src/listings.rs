@@ -74,9 +74,10 @@ impl Side {
         Self { choice: instance.listing.plan(Arc::clone(&classes), chosen), classes }
     }
 
-    /// Returns a digest of the lister's version and configuration. Tables are left out, because jobs replace them at any time.
+    /// Returns the lister's class, and a digest of its version and configuration. Tables are left out, because jobs replace them at any time.
     pub fn revision(&self) -> String {
-        self.classes.snapshot().revision(&self.choice.class, self.choice.config.as_ref())
+        let class = &self.choice.class;
+        format!("{class}:{}", self.classes.snapshot().revision(class, self.choice.config.as_ref()))
     }
 
     /// Returns the names of the topics that a client gets.

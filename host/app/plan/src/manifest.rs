@@ -64,12 +64,7 @@ pub fn export(instance: &Instance, options: &Options) -> Manifest {
         table.has_file |= options.running;
     }
     manifest.bindings = bindings.iter().map(bindings::details).collect();
-    manifest.lister = lister.map(|chosen| {
-        let mut lister = ManifestLister::default();
-        lister.class = chosen.class.to_string();
-        lister.config = chosen.config;
-        lister
-    });
+    manifest.lister = lister.map(|it| ManifestLister { class: it.class.to_string(), config: it.config });
     if options.all {
         manifest.left_out = left_out::list(instance, options, &manifest);
     }

@@ -35,8 +35,6 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tokio::time::Instant;
 use weir_filter::{Binding, BindingId, Bindings, Change, OnFailure, Target, owner_of};
 use weir_model::{BindingPreview, ChangePreview, Overrides};
@@ -51,8 +49,7 @@ use crate::context::Requester;
 use crate::error::{ErrorKind, PlanError, PlanResult};
 
 /// The limits that a request sets.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Copy)]
 pub struct PreviewParams {
     /// The number of recent messages of each topic.
     pub count: Option<usize>,

@@ -37,6 +37,7 @@
 //! | `moves`, `hazards` | Move the cursors, and check what that would do to the topic |
 //! | `supervisor` | The work of every instance: reporting, and taking over from a lost driver |
 //! | `progress` | Follows the cursors, and ends recoveries |
+//! | `outcomes` | Records which subscriptions have been moved or recovered |
 //! | `letters` | Drops the dead letters of messages that have arrived |
 
 mod by_hand;
@@ -49,6 +50,7 @@ mod hazards;
 mod letters;
 mod moves;
 mod observed;
+mod outcomes;
 mod pass;
 mod previous_config;
 mod progress;
@@ -68,6 +70,7 @@ pub use checkpoint::RewindRecord;
 pub use doubts::RewindCheck;
 pub use hazards::check_full_rewind;
 pub use observed::store_observations;
+pub use outcomes::{last_move, record_move};
 pub use previous_config::{ConfigHistory, PreviousConfig};
 pub use progress::{LocalRecoveries, Progress};
 pub use release::release;

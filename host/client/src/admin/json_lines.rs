@@ -29,18 +29,9 @@ pub struct Lines<T> {
 }
 
 impl Admin {
-    /// Sends a request that has a streaming response.
-    pub(super) async fn lines<T: DeserializeOwned>(&self, call: Call) -> Result<Lines<T>, AdminError> {
-        self.lines_with_timeout(call, IDLE_TIMEOUT).await
-    }
-
-    /// Like [`lines`](Self::lines), but waits up to `response_timeout` for the response to start.
-    pub(super) async fn lines_with_timeout<T: DeserializeOwned>(
-        &self,
-        mut call: Call,
-        response_timeout: Duration,
-    ) -> Result<Lines<T>, AdminError> {
-        call.timeout = STREAM_TIMEOUT;
+    /// Sends a request that has a streaming response. Its timeout applies only until the response starts.
+    pub(super) async fn lines<T: DeserializeOwned>(&self, mut call: Call) -> Result<Lines<T>, AdminError> {
+        let response_timeout = std::mem::replace(&mut call.timeout, STREAM_TIMEOUT);
         let (method, path) = (call.method.clone(), call.url.path().to_owned());
         let started = tokio::time::timeout(response_timeout, self.start_request(call)).await;
         let response = started.map_err(|_elapsed| idle_error(&method, &path, response_timeout))??;

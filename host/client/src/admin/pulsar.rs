@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use reqwest::Method;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use super::model::{PartitionedMetadata, TenantInfo};
 use super::{Admin, AdminError, Call};
@@ -23,7 +23,7 @@ fn topic(name: &str) -> Result<[&str; 4], AdminError> {
     }
 }
 
-pub(super) fn namespace(name: &str) -> Result<(&str, &str), AdminError> {
+fn namespace(name: &str) -> Result<(&str, &str), AdminError> {
     let parts = name
         .split_once('/')
         .filter(|(tenant, local)| !tenant.is_empty() && !local.is_empty() && !local.contains('/'));
@@ -39,7 +39,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn clusters(&self) -> Result<Vec<String>, AdminError> {
-        self.fetch_json(self.call(Method::GET, &["admin", "v2", "clusters"], &[])).await
+        self.fetch_json(self.request(Method::GET, &["admin", "v2", "clusters"], &[])).await
     }
 
     /// Lists the tenants.
@@ -47,7 +47,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn tenants(&self) -> Result<Vec<String>, AdminError> {
-        self.fetch_json(self.call(Method::GET, &["admin", "v2", "tenants"], &[])).await
+        self.fetch_json(self.request(Method::GET, &["admin", "v2", "tenants"], &[])).await
     }
 
     /// Creates a tenant that may use all clusters.
@@ -56,7 +56,7 @@ impl Admin {
     /// 409 if the tenant already exists. See [`AdminError`].
     pub async fn create_tenant(&self, tenant: &str) -> Result<(), AdminError> {
         let info = TenantInfo { admin_roles: Vec::new(), allowed_clusters: self.clusters().await? };
-        self.execute(self.call(Method::PUT, &["admin", "v2", "tenants", tenant], &[]).json(&info)).await
+        self.execute(self.request(Method::PUT, &["admin", "v2", "tenants", tenant], &[]).json(&info)).await
     }
 
     /// Lists the namespaces of a tenant, as `tenant/namespace`.
@@ -64,7 +64,7 @@ impl Admin {
     /// # Errors
     /// 404 if the tenant does not exist. See [`AdminError`].
     pub async fn namespaces(&self, tenant: &str) -> Result<Vec<String>, AdminError> {
-        self.fetch_json(self.call(Method::GET, &["admin", "v2", "namespaces", tenant], &[])).await
+        self.fetch_json(self.request(Method::GET, &["admin", "v2", "namespaces", tenant], &[])).await
     }
 
     /// Creates the namespace `tenant/namespace`.
@@ -73,7 +73,7 @@ impl Admin {
     /// 404 if the tenant does not exist. 409 if the namespace already exists. See [`AdminError`].
     pub async fn create_namespace(&self, name: &str) -> Result<(), AdminError> {
         let (tenant, local) = namespace(name)?;
-        let call = self.call(Method::PUT, &["admin", "v2", "namespaces", tenant, local], &[]);
+        let call = self.request(Method::PUT, &["admin", "v2", "namespaces", tenant, local], &[]);
         self.execute(call.json(&serde_json::json!({}))).await
     }
 
@@ -88,10 +88,10 @@ impl Admin {
         properties: &[(String, String)],
     ) -> Result<Vec<String>, AdminError> {
         let (tenant, local) = namespace(name)?;
-        let joined = join(properties);
+        let joined = join_properties(properties);
         let query: &[(&str, &str)] =
             if properties.is_empty() { &[] } else { &[("properties", joined.as_str())] };
-        self.fetch_json(self.call(Method::GET, &["admin", "v2", "persistent", tenant, local], query)).await
+        self.fetch_json(self.request(Method::GET, &["admin", "v2", "persistent", tenant, local], query)).await
     }
 
     /// Lists the partitioned topics of a namespace by their base names.
@@ -101,7 +101,7 @@ impl Admin {
     pub async fn partitioned_topics(&self, name: &str) -> Result<Vec<String>, AdminError> {
         let (tenant, local) = namespace(name)?;
         let path = ["admin", "v2", "persistent", tenant, local, "partitioned"];
-        self.fetch_json(self.call(Method::GET, &path, &[])).await
+        self.fetch_json(self.request(Method::GET, &path, &[])).await
     }
 
     /// Creates a topic, which is partitioned if `partitions` is given.
@@ -156,11 +156,11 @@ impl Admin {
         self.execute(self.topic_call(Method::DELETE, name, suffix, &[("force", force)])?).await
     }
 
-    /// Returns a topic's stats, aggregated over its partitions if it is partitioned.
+    /// Returns a topic's stats, aggregated over its partitions if it is partitioned. `T` has the fields to read.
     ///
     /// # Errors
     /// 404 if the topic does not exist. See [`AdminError`].
-    pub async fn stats(&self, name: &str) -> Result<Value, AdminError> {
+    pub async fn stats<T: DeserializeOwned>(&self, name: &str) -> Result<T, AdminError> {
         let partitioned = self.partitions(name).await?.partitions > 0;
         let suffix = if partitioned { "partitioned-stats" } else { "stats" };
         self.fetch_json(self.topic_call(Method::GET, name, Some(suffix), &[])?).await
@@ -205,13 +205,13 @@ impl Admin {
         query: &[(&str, &str)],
     ) -> Result<Call, AdminError> {
         let path: Vec<&str> = ["admin", "v2"].into_iter().chain(topic(name)?).chain(suffix).collect();
-        Ok(self.call(method, &path, query))
+        Ok(self.request(method, &path, query))
     }
 }
 
-/// Formats listing properties as `k=v,k=v`. Each name and value is form-encoded, because the server decodes
+/// Formats the parameter `properties` as `k=v,k=v`. Each name and value is form-encoded, because the server decodes
 /// them again after decoding the URL.
-pub(super) fn join(properties: &[(String, String)]) -> String {
+pub fn join_properties(properties: &[(String, String)]) -> String {
     let pairs: Vec<_> =
         properties.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
     pairs.join(",")
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn listing_properties_are_form_encoded() {
         let properties = [("a,b".to_owned(), "x=y".to_owned()), ("c".to_owned(), "1+ü".to_owned())];
-        assert_eq!(join(&properties), "a%2Cb=x%3Dy,c=1%2B%C3%BC");
+        assert_eq!(join_properties(&properties), "a%2Cb=x%3Dy,c=1%2B%C3%BC");
     }
 
     #[test]

@@ -3,6 +3,10 @@ use tokio::join;
 use tokio::net::TcpListener;
 
 use super::model::{Binding, Filter};
+use super::routes::{
+    GetExtension, GetLog, ListAuditRecords, ListBindings, ListExtensions, RegisterExtension, RemoveBinding,
+    RemoveExtension, SetBinding,
+};
 use super::*;
 use crate::testing::with_timeout;
 
@@ -45,15 +49,22 @@ impl MockServer {
     }
 }
 
+async fn register(
+    admin: &Admin,
+    config: Option<&Value>,
+    force: bool,
+) -> Result<model::Registered, AdminError> {
+    let upload = Upload { component: "wasm".into(), signature: None, config: config.cloned() };
+    admin.register(RegisterExtension { class: "demo.Late".into(), force, ..Default::default() }, upload).await
+}
+
 #[tokio::test]
 async fn register_sends_the_component_and_the_token() {
     let (server, admin) = MockServer::start().await;
     let response =
         r#"{"class":"demo.Late","crc32":"00000007","sha256":"ab","unchanged":false,"replaced":true}"#;
-    let (registered, (line, headers, body)) = join!(
-        admin.register("demo.Late", Bytes::from_static(b"wasm"), None, None, false),
-        server.response("200 OK", response)
-    );
+    let (registered, (line, headers, body)) =
+        join!(register(&admin, None, false), server.response("200 OK", response));
     let registered = registered.unwrap();
     assert_eq!((registered.crc32.as_str(), registered.replaced), ("00000007", true));
     assert_eq!(line, "PUT /weir/v1/extensions/demo.Late HTTP/1.1");
@@ -76,10 +87,8 @@ async fn token_file_may_be_saved_by_powershell() {
 async fn short_configuration_is_sent_in_a_header() {
     let (server, admin) = MockServer::start().await;
     let config = serde_json::json!({ "city": "Köln 🚀", "minutes": 5 });
-    let (_, (line, headers, body)) = join!(
-        admin.register("demo.Late", Bytes::from_static(b"wasm"), None, Some(&config), true),
-        server.response("200 OK", "{}")
-    );
+    let (_, (line, headers, body)) =
+        join!(register(&admin, Some(&config), true), server.response("200 OK", "{}"));
     let header = headers
         .lines()
         .find_map(|line| line.strip_prefix("x-weir-config: "))
@@ -96,10 +105,8 @@ async fn short_configuration_is_sent_in_a_header() {
 async fn long_configuration_precedes_the_component_in_the_body() {
     let (server, admin) = MockServer::start().await;
     let config = serde_json::json!({ "cities": vec!["Köln"; 1000] });
-    let (_, (_, headers, body)) = join!(
-        admin.register("demo.Late", Bytes::from_static(b"wasm"), None, Some(&config), false),
-        server.response("200 OK", "{}")
-    );
+    let (_, (_, headers, body)) =
+        join!(register(&admin, Some(&config), false), server.response("200 OK", "{}"));
     assert!(!headers.contains("x-weir-config: "), "{headers}");
     let length = headers.lines().find_map(|line| line.strip_prefix("x-weir-config-bytes: "));
     let length: usize = length.expect("the length header should be present").parse().unwrap();
@@ -111,8 +118,10 @@ async fn long_configuration_precedes_the_component_in_the_body() {
 async fn error_response_reports_the_servers_reason() {
     let (server, admin) = MockServer::start().await;
     let response = r#"{"reason":"class demo.Late is bound"}"#;
-    let (removed, (line, ..)) =
-        join!(admin.remove_extension("demo.Late", true), server.response("409 Conflict", response));
+    let (removed, (line, ..)) = join!(
+        admin.call(RemoveExtension { class: "demo.Late".into(), force: true, ..Default::default() }),
+        server.response("409 Conflict", response)
+    );
     let error = removed.unwrap_err();
     assert_eq!(error.to_string(), "class demo.Late is bound (DELETE /weir/v1/extensions/demo.Late: 409)");
     assert_eq!(error.status(), Some(StatusCode::CONFLICT));
@@ -128,7 +137,7 @@ async fn error_response_without_a_reason_falls_back_to_the_body() {
         ("<html><body>…</body></html>", "404 Not Found, with an HTML page instead of an error message"),
     ] {
         let (server, admin) = MockServer::start().await;
-        let (response, _) = join!(admin.extensions(), server.response("404 Not Found", body));
+        let (response, _) = join!(admin.call(ListExtensions {}), server.response("404 Not Found", body));
         let error = response.unwrap_err().to_string();
         assert_eq!(error, format!("{reason} (GET /weir/v1/extensions: 404)"));
     }
@@ -178,7 +187,7 @@ async fn bindings_round_trip() {
         ..Binding::default()
     };
     let (put, (line, _, body)) = join!(
-        admin.put_binding(&binding, None, weir_model::Overrides::default()),
+        admin.call_with(SetBinding::default(), &binding),
         server.response("200 OK", r#"{"outcome":"created"}"#)
     );
     assert_eq!(put.unwrap().outcome, "created");
@@ -191,12 +200,14 @@ async fn bindings_round_trip() {
 
     let (server, admin) = MockServer::start().await;
     let response = format!("[{body}]");
-    let (list, _) = join!(admin.bindings(), server.response("200 OK", &response));
+    let (list, _) = join!(admin.call(ListBindings {}), server.response("200 OK", &response));
     assert_eq!(list.unwrap(), std::slice::from_ref(&binding));
 
     let (server, admin) = MockServer::start().await;
-    let (removed, (line, ..)) =
-        join!(admin.remove_binding(&binding, false), server.response("204 No Content", ""));
+    let (removed, (line, ..)) = join!(
+        admin.call(RemoveBinding { binding: binding.id(), ..Default::default() }),
+        server.response("204 No Content", "")
+    );
     removed.unwrap();
     assert_eq!(
         line,
@@ -205,18 +216,19 @@ async fn bindings_round_trip() {
 
     let (server, admin) = MockServer::start().await;
     let required = Binding { required: Some("pii".into()), ..binding };
-    let (_, (line, ..)) =
-        join!(admin.remove_binding(&required, false), server.response("204 No Content", ""));
+    let (_, (line, ..)) = join!(
+        admin.call(RemoveBinding { binding: required.id(), ..Default::default() }),
+        server.response("204 No Content", "")
+    );
     assert_eq!(line, "DELETE /weir/v1/bindings?required=pii HTTP/1.1");
 }
 
 #[tokio::test]
 async fn audit_sends_only_the_options_that_are_set() {
     let (server, admin) = MockServer::start().await;
-    let since = Some(std::time::UNIX_EPOCH + Duration::from_secs(2));
-    let options = AuditOptions { since, role: Some("a&b"), ..AuditOptions::default() };
+    let route = ListAuditRecords { since: Some(2000), role: Some("a&b".into()), ..Default::default() };
     let (records, (line, ..)) =
-        join!(admin.audit(&options), server.response("200 OK", r#"[{"action":"grant.revoke"}]"#));
+        join!(admin.call(route), server.response("200 OK", r#"[{"action":"grant.revoke"}]"#));
     assert_eq!(line, "GET /weir/v1/audit?since=2000&role=a%26b HTTP/1.1");
     assert_eq!(records.unwrap()[0].action, "grant.revoke");
 }
@@ -225,7 +237,10 @@ async fn audit_sends_only_the_options_that_are_set() {
 async fn unknown_extension_fields_are_preserved() {
     let (server, admin) = MockServer::start().await;
     let response = r#"{"class":"demo.Late","kinds":["filter"],"form":"component","counts":{"calls":3}}"#;
-    let (extension, _) = join!(admin.extension("demo.Late"), server.response("200 OK", response));
+    let (extension, _) = join!(
+        admin.call(GetExtension { class: "demo.Late".into(), scope: None }),
+        server.response("200 OK", response)
+    );
     let extension = extension.unwrap();
     assert_eq!(
         (extension.form.as_str(), &extension.other["counts"]["calls"]),
@@ -261,9 +276,9 @@ fn admin_urls_are_validated() {
 #[tokio::test]
 async fn stream_skips_blank_lines_and_detects_truncation() {
     let (server, admin) = MockServer::start().await;
+    let route = GetLog { class: "demo.Late".into(), lines: Some(5), follow: true, shadow: false };
     let body = "{\"number\":1,\"text\":\"a\"}\n    \n{\"number\":2}\n{\"numb";
-    let (lines, (line, ..)) =
-        join!(admin.extension_logs("demo.Late", 5, true), server.response("200 OK", body));
+    let (lines, (line, ..)) = join!(admin.stream(route.clone()), server.response("200 OK", body));
     assert_eq!(line, "GET /weir/v1/extensions/demo.Late/logs?lines=5&follow=true HTTP/1.1");
     let mut lines = lines.unwrap();
     let first = lines.next().await.unwrap().unwrap();
@@ -274,10 +289,8 @@ async fn stream_skips_blank_lines_and_detects_truncation() {
 
     let (server, admin) = MockServer::start().await;
     let error_body = r#"{"reason":"16 others follow log lines"}"#;
-    let (lines, _) = join!(
-        admin.extension_logs("demo.Late", 5, true),
-        server.response("503 Service Unavailable", error_body)
-    );
+    let (lines, _) =
+        join!(admin.stream(route.clone()), server.response("503 Service Unavailable", error_body));
     let error = lines.err().unwrap();
     assert_eq!(error.status().map(|status| status.as_u16()), Some(503));
     assert!(error.to_string().contains("16 others"), "{error}");
@@ -286,8 +299,8 @@ async fn stream_skips_blank_lines_and_detects_truncation() {
 #[tokio::test]
 async fn silent_stream_reports_the_timeout_that_elapsed() {
     let (_silent_server, admin) = MockServer::start().await;
-    let call = admin.call(Method::GET, &["stream"], &[]);
-    let lines = with_timeout(admin.lines_with_timeout::<Value>(call, Duration::from_secs(1))).await;
+    let call = Call { timeout: Duration::from_secs(1), ..admin.request(Method::GET, &["stream"], &[]) };
+    let lines = with_timeout(admin.lines::<Value>(call)).await;
     let error = lines.err().unwrap().to_string();
     assert!(error.ends_with("the server sent nothing for 1 s"), "{error}");
 }

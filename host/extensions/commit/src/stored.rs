@@ -4,7 +4,6 @@
 
 use std::io;
 
-use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -43,7 +42,7 @@ pub struct Row {
 }
 
 /// A lister that was chosen at run time, in place of `listing.class`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChosenLister {
     /// The class.

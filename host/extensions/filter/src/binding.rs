@@ -5,7 +5,6 @@ mod forms;
 
 use std::fmt;
 
-use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -59,7 +58,7 @@ pub enum Target {
 }
 
 /// Failure policy: how to handle a message on which a filter fails.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OnFailure {
     /// Treat the message as accepted by the failed filter. It goes to the next filter, or is delivered.
@@ -93,7 +92,7 @@ impl OnFailure {
 }
 
 /// Which value a filter means, if `weir.Redact` changes one that it reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Sees {
     /// The message as it was published. Its verdicts reveal that, so only a superuser can choose it.

@@ -7,7 +7,6 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_text::ShellCommand;
 use weir_types::{ClassName, TopicName};
@@ -18,9 +17,8 @@ use crate::binding::Binding;
 /// The name of a required binding. `NAME` belongs to the superusers, and `NAME@TENANT` to a tenant's admins too.
 ///
 /// Names sort in the order in which their bindings run: those without a tenant first, then alphabetically.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-#[schemars(with = "String")]
 pub struct RequiredName(ClassName);
 
 impl RequiredName {

@@ -13,6 +13,7 @@ pub(crate) mod reading;
 pub(crate) mod record;
 
 use std::collections::BTreeMap;
+use std::iter::once;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -66,6 +67,8 @@ impl TableEntry {
         details.problem = self.usable(SystemTime::now()).err().map(|reason| reason.to_string());
         details.lookups = lookups.get(&record.name).copied().unwrap_or_default();
         details.memory = self.loaded.as_ref().map_or(0, |table| table.memory() as u64);
+        let versions = Vec::from_iter(once(&details.active).chain(&details.previous).map(|it| &it.sha256));
+        details.revision = crate::digest_of(format!("{versions:?} {:?}", record.max_age).as_bytes());
         details
     }
 }

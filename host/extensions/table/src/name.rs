@@ -3,7 +3,6 @@
 use std::borrow::Borrow;
 use std::sync::Arc;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_types::ClassName;
 
@@ -12,7 +11,7 @@ const MAX_NAME_BYTES: usize = 128;
 
 /// The name of a table: `NAME`, or `NAME@TENANT` for one that a tenant owns. Extensions always use the whole name, so
 /// a tenant's table cannot take the place of another.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct TableName(Arc<str>);
 

@@ -69,7 +69,7 @@ pub use listing::topic_cache::IndexOptions;
 use listing::topic_cache::TopicCache;
 use listing::topic_properties::ClusterSource;
 pub use tools::admin_relay::{RelayError, Relayed};
-pub use tools::backlog::Origin;
+pub use tools::backlog::{LetterSelection, Origin};
 use tools::grants::GrantCache;
 pub use tools::new_filter::FilterBringer;
 pub use tools::quarantine::counts::QuarantineSize;

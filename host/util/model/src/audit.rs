@@ -24,6 +24,9 @@ pub struct AuditRecord {
     pub sha256: Option<String>,
     /// Further facts, such as a version or the granted actions. Never a configuration.
     pub detail: Option<String>,
+    /// What identifies a binding that was removed, and so finds its history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub binding: Option<crate::BindingId>,
     /// Fields of a newer server.
     #[serde(flatten)]
     pub other: Map<String, Value>,

@@ -55,6 +55,45 @@ pub struct Binding {
     pub revision: Option<String>,
 }
 
+/// What identifies a binding: the name of a required one, or else its target and subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct BindingId {
+    /// A single topic.
+    pub topic: Option<String>,
+    /// A pattern of topics.
+    pub pattern: Option<String>,
+    /// A RocketMQ `topic@group`.
+    pub group: Option<String>,
+    /// The subscription, unless the binding is for all.
+    pub subscription: Option<String>,
+    /// The name of a required binding.
+    pub required: Option<String>,
+}
+
+impl Binding {
+    /// Returns what identifies it.
+    pub fn id(&self) -> BindingId {
+        let Self { topic, pattern, group, subscription, required, .. } = self.clone();
+        match required {
+            Some(_) => BindingId { required, ..BindingId::default() },
+            None => BindingId { topic, pattern, group, subscription, required },
+        }
+    }
+}
+
+/// Changes of bindings, of which a preview takes up to 16.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct BindingEdits {
+    /// The bindings to set.
+    pub bindings: Vec<Binding>,
+    /// The bindings to remove.
+    pub remove: Vec<BindingId>,
+}
+
 /// A filter in a binding.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]

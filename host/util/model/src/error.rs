@@ -38,6 +38,8 @@ pub enum ErrorCode {
     NotFound,
     /// The present state does not allow the request, or a precondition does not hold.
     Conflict,
+    /// A request with the same `Idempotency-Key` has been carried out already, so nothing was repeated.
+    AlreadyDone,
     /// The change looks like a mistake, and is accepted only with `force`, or the option that the error names.
     NeedsForce,
     /// The preview has warnings, which `strict` does not allow.
@@ -105,6 +107,9 @@ pub struct Refusal {
     /// The parts of the reason, if a manifest is invalid or a strict change has warnings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
+    /// If the state is not the one that `expect` names, the revision that it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
     /// With the code `unconfirmed`: the body that the response would have had, or an empty object if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<serde_json::Value>,

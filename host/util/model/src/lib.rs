@@ -1,4 +1,4 @@
-//! JSON types of weir's own admin API (`/weir/v1`), shared by the server and `weir-client`.
+//! The [routes] and JSON types of weir's own admin API (`/weir/v1`), shared by the server and `weir-client`.
 //!
 //! `weir-client` re-exports everything here, so this crate is public. Servers and command lines of the previous release
 //! read and write the same JSON, and some of it is stored.
@@ -28,13 +28,15 @@ mod recovery;
 #[doc(hidden)]
 pub mod released;
 mod rocketmq;
+pub mod route;
+pub mod routes;
 mod subscription;
 mod table;
 
 use std::time::SystemTime;
 
 pub use audit::AuditRecord;
-pub use binding::{Binding, Filter};
+pub use binding::{Binding, BindingEdits, BindingId, Filter};
 pub use candidate::{ComparedVersion, Cost, Diff, Difference, FailureKind, ReplayEvent, VerdictDifference};
 pub use diagnosis::{
     Decision, Explanation, FilterVerdict, MessageDiagnosis, PathValues, Reevaluation, TraceLine, TraceRecord,
@@ -59,13 +61,13 @@ pub use preview::{
     SubscriptionChange, VerdictCounts,
 };
 pub use progress::{PROGRESS_HEADER, RequestProgress};
-pub use quarantine::{MessageView, QuarantineChanged, QuarantinePage, Quarantined, QuarantinedMessage};
+pub use quarantine::{
+    MessageView, QuarantineChanged, QuarantinePage, QuarantineSummary, Quarantined, QuarantinedMessage,
+};
 pub use recovery::{OffsetReset, Recovery, RestoredBinding, RestoredTable, Rewind, Rollback};
 pub use rocketmq::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
 pub use subscription::{Notice, SubscriptionSummary};
-pub use table::{
-    LookupCounts, ManifestTable, TableChange, TableDetails, TableList, TableOptions, TableRead, TableVersion,
-};
+pub use table::{LookupCounts, ManifestTable, TableChange, TableDetails, TableList, TableRead, TableVersion};
 
 /// Converts a time to the API's format, milliseconds since the Unix epoch. An earlier time becomes zero.
 pub fn timestamp(time: SystemTime) -> u64 {

@@ -15,6 +15,9 @@ pub struct ActiveLister {
     pub origin: String,
     /// The class in `listing.class`.
     pub configured: String,
+    /// Identifies its version and configuration, for `expect`. Only a caller who may see configurations gets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
     /// After a switch, what it has done to listings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listings: Option<ListingChange>,

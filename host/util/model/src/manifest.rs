@@ -48,11 +48,10 @@ pub struct ManifestExtension {
     pub config: Option<Value>,
 }
 
-/// The lister in a [`Manifest`].
+/// The choice of a lister, by itself or in a [`Manifest`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
-#[non_exhaustive]
 pub struct ManifestLister {
     /// The class name.
     pub class: String,
@@ -68,6 +67,8 @@ pub struct ManifestLister {
 pub struct Plan {
     /// What applying it changes.
     pub changes: Vec<PlannedChange>,
+    /// With this as `expect`, applying makes exactly these changes or none.
+    pub revision: String,
     /// What the server has and the manifest lacks. Only pruning removes it.
     pub kept: Vec<String>,
     /// A summary of `preview` by binding. On each topic, the subscription that changes most counts.

@@ -34,6 +34,8 @@ pub struct Quarantined {
     pub sha256: String,
     /// The error message of the last failure.
     pub reason: String,
+    /// Whether a gateway is returning it to its subscription. It stays listed until it has arrived.
+    pub released: bool,
     /// Any other fields in the response.
     #[serde(flatten)]
     pub other: Map<String, Value>,
@@ -49,6 +51,17 @@ pub struct QuarantinePage {
     pub messages: Vec<Quarantined>,
     /// The token for requesting the next page. `None` on the last page.
     pub next: Option<String>,
+}
+
+/// Some quarantined messages of a subscription, without those that have been released.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct QuarantineSummary {
+    /// Their number.
+    pub messages: u64,
+    /// With this as `expect`, a release or a drop changes exactly these, and none that is quarantined later.
+    pub revision: String,
 }
 
 /// A quarantined message with its content.

@@ -37,6 +37,10 @@ pub struct SubscriptionSummary {
     pub exempt_from: Vec<String>,
     /// What needs attention, on any instance.
     pub attention: Vec<Notice>,
+    /// When weir has last rewound or recovered it, in milliseconds since the Unix epoch, or 0. This is the value of
+    /// `expect`, and is set only if the request names the subscription.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
 }
 
 /// Something that an operator should look at.
@@ -74,7 +78,7 @@ pub struct Notice {
     pub is_of_tenant: bool,
     /// The instance on which it has happened, if instances share their state.
     pub instance: Option<String>,
-    /// Since when, in milliseconds since the Unix epoch.
+    /// Since when, in milliseconds since the Unix epoch. This is also the revision of an operator's pause.
     pub at: Option<u64>,
     /// The command that delivers the affected messages again, or ends the pause.
     pub command: Option<String>,

@@ -26,6 +26,8 @@ pub struct TableDetails {
     pub used_by: Vec<String>,
     /// The lookups of filters and transforms on that instance, since it started.
     pub lookups: LookupCounts,
+    /// Identifies its versions and its maximum age, for `expect`. A renewal keeps it.
+    pub revision: String,
 }
 
 /// Numbers of lookups in a table.
@@ -98,35 +100,6 @@ pub struct TableChange {
     pub listings: Option<crate::ListingChange>,
 }
 
-/// The options of a put.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case", default)]
-#[non_exhaustive]
-pub struct TableOptions {
-    /// The key column. A new table needs it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key: Option<String>,
-    /// The seconds after which the table's subscriptions pause, unless it is put again. 0 removes the limit, and
-    /// without a value the table keeps its own.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_age: Option<u64>,
-    /// The number of distinct keys that the file must have.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub expect_rows: Option<u64>,
-    /// Accepts a version that is empty, drops more than half of the rows or a column, or has another key column.
-    pub force: bool,
-    /// The format of the file: `csv`, `tsv`, `pipes`, `mysql`, `postgres`, `json` or `weir`. By default it is detected.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub format: Option<String>,
-    /// The encoding of a file that is neither UTF-8 nor UTF-16, such as `windows-1252`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub encoding: Option<String>,
-    /// The columns of a file without a header, separated by commas.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub columns: Option<String>,
-}
-
 /// A table in a [`Manifest`](crate::Manifest).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -140,7 +113,7 @@ pub struct ManifestTable {
     /// The length of its file in the request, after the artifacts. Without it, the table must exist and keeps its rows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
-    /// In seconds; see [`TableOptions::max_age`].
+    /// In seconds; see [`PutTable::max_age`](crate::routes::PutTable::max_age).
     pub max_age: Option<u64>,
     /// In an export, whether a manifest has put the rows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -77,15 +77,23 @@ fn an_operator_runs_a_gateway() {
 
 #[test]
 fn an_operator_recovers_on_one_gateway_while_a_consumer_uses_another() {
-    let (cluster, state) = (PulsarCluster::shared(), tempfile::tempdir().unwrap());
-    let [own, other] =
-        [(); 2].map(|()| cluster.gateway().set(&format!("gateway.state={}", state.path().display())));
+    let (cluster, secrets, state) = (PulsarCluster::shared(), Secrets::new(), tempfile::tempdir().unwrap());
+    secrets.write("secret.key", TOKEN_KEY);
+    let token = sign(&json!({ "sub": SUPERUSER }));
+    let [own, other] = [(); 2].map(|()| {
+        let home = cluster.certified_gateway("proxy").set("gateway.pulsar-proxy-role=true");
+        secrets.secure(home).acting_with(&token).set(&format!("gateway.state={}", state.path().display()))
+    });
     let (namespace, python) = (cluster.create_namespace("gateways"), python::interpreter());
     let _turn = BROWSER.lock();
     let (own, other) = (start(own), start(other));
     let setup = json!({
         "admin": format!("http://{}", own.admin),
+        "otherAdmin": format!("http://{}", other.admin),
         "pulsar": other.service_url(),
+        "role": SUPERUSER,
+        "clientTokenFile": secrets.write("superuser.token", &token),
+        "token": token,
         "other": crate::extensions::instances::name(&other),
         "namespace": namespace,
         "python": python,

@@ -12,12 +12,14 @@ export const events = new EventTarget();
 
 export class ApiError extends Error {
   /** @param {number} status
-   * @param {string} reason
-   * @param {string} [code] The kind of the error, unless a proxy has answered. */
-  constructor(status, reason, code) {
-    super(reason);
+   * @param {Api.Refusal | null} refusal Null if a proxy has answered. */
+  constructor(status, refusal) {
+    // The cause and the problems have neither the names of a manifest's items, nor the command line's options.
+    const problems = refusal?.problems?.map(({ reason }) => reason).join("; ");
+    super(refusal?.cause ?? problems ?? refusal?.reason ?? `The request failed with status ${status}.`);
     this.status = status;
-    this.code = code;
+    this.code = refusal?.code;
+    this.revision = refusal?.revision;
   }
 }
 
@@ -41,28 +43,38 @@ export const token = {
   clear: () => [TOKEN_KEY, RENEWABLE_KEY].forEach((key) => sessionStorage.removeItem(key)),
 };
 
-/** Returns the reason of an error without the names of a manifest's items, or the command line's options.
- * @param {{ reason?: string, cause?: string, problems?: { reason: string }[] } | null} refusal */
-const causeOf = (refusal) =>
-  refusal?.cause ?? refusal?.problems?.map(({ reason }) => reason).join("; ") ?? refusal?.reason;
-
 /** Returns whether weir has refused a request for its content, so that repeating it cannot help.
  * @param {unknown} error */
 export const isInvalid = (error) => error instanceof ApiError && [400, 403, 422].includes(error.status);
 
 /** Returns whether weir has refused a change because of `expect`.
- * @param {unknown} error */
-export const isStale = (error) =>
-  error instanceof ApiError && error.status === 412 && error.code !== "needs-force";
+ * @param {unknown} error
+ * @returns {error is ApiError & { revision: string }} */
+export const isStale = (error) => error instanceof ApiError && Boolean(error.revision);
 
-/** @param {string} path
- * @param {Query} query
+/** Returns whether a change has been made by an earlier attempt, whose response was lost.
+ * @param {unknown} error */
+export const isAlreadyDone = (error) => error instanceof ApiError && error.code === "already-done";
+
+/** Returns the value of `expect` that makes weir refuse a change unless its subject is still like this, or still absent.
+ * @param {{ revision?: string | null } | undefined} subject */
+export const revisionOf = (subject) => subject?.revision ?? "none";
+
+/** @param {string} route
+ * @param {Query} params Those that the route's path does not name become the query.
  * @param {RequestInit} options */
-async function request(path, query, options) {
+async function request(route, { ...params }, options) {
+  const [method, template] = route.split(" ");
+  const path = template.replace(/\{(\w+)\}/g, (_, name) => {
+    const value = String(params[name]);
+    delete params[name];
+    return encodeURIComponent(value);
+  });
   const headers = new Headers(options.headers);
   if (token.get()) headers.set("Authorization", `Bearer ${token.get()}`);
-  const response = await fetch(`weir/v1/${path}${queryString(query)}`, {
+  const response = await fetch(`weir/v1/${path}${queryString(params)}`, {
     ...options,
+    method,
     headers,
     cache: "no-store",
   }).catch((cause) => {
@@ -73,40 +85,46 @@ async function request(path, query, options) {
   if (response.ok) return response;
   if (response.status === 401) events.dispatchEvent(new Event("unauthorized"));
   // A proxy's error page is not JSON.
-  const body = await response.json().catch(() => null);
-  const reason = causeOf(body) ?? `The request failed with status ${response.status}.`;
-  throw new ApiError(response.status, reason, body?.code);
+  throw new ApiError(response.status, await response.json().catch(() => null));
 }
 
-/** @param {string} method
- * @param {string} path
- * @param {Query} query
- * @param {RequestInit} options */
-export async function call(method, path, query = {}, options = {}) {
-  const response = await request(path, query, { ...options, method });
+/** @param {string} route
+ * @param {Query} params
+ * @param {unknown} body JSON, or a `Blob` with its headers among `options`.
+ * @param {RequestInit & { headers?: Record<string, string> }} options */
+async function call(route, params, body, options = {}) {
+  const isJson = body !== undefined && !(body instanceof Blob);
+  const response = await request(route, params, {
+    ...options,
+    headers: { ...options.headers, ...(isJson && { "Content-Type": "application/json" }) },
+    body: isJson ? JSON.stringify(body) : body,
+  });
   return parse((await response.text()) || "null");
 }
 
-/** @template {keyof Responses} P
- * @param {P} path
- * @param {Query} [query]
- * @param {AbortSignal} [signal]
- * @returns {Promise<Responses[P]>} */
-export const get = (path, query, signal) => call("GET", path, query, { signal });
+/** @type {<P extends Path<"GET">>(path: P, params?: Params<`GET ${P}`>, signal?: AbortSignal) => Answer<`GET ${P}`>} */
+export const get = (path, params, signal) => call(`GET ${path}`, params ?? {}, undefined, { signal });
 
-/** @param {string} method
- * @param {string} path
- * @param {unknown} value
- * @param {Query} [query] */
-export const sendJson = (method, path, value, query) =>
-  call(method, path, query, { body: JSON.stringify(value), headers: { "Content-Type": "application/json" } });
+/** Sends a request that changes nothing, such as a preview.
+ * @type {<P extends Path<"POST">>(path: P, params: Params<`POST ${P}`>, body?: unknown) => Answer<`POST ${P}`>} */
+export const post = (path, params, body) => call(`POST ${path}`, params, body);
+
+/** Returns the function that sends the change of one dialog. weir carries it out once, however often it is repeated.
+ * @returns {Change} */
+export function changeOnce() {
+  const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  return (route, params, body, headers) =>
+    call(route, params, body, { headers: { ...headers, "Idempotency-Key": key } });
+}
 
 /** Yields the JSON lines of a response, in the groups in which they arrive. A keep-alive yields an empty group.
- * @param {string} path
- * @param {Query} query
- * @param {AbortSignal} signal */
-export async function* lines(path, query, signal) {
-  const reader = (await request(path, query, { signal })).body
+ * @template {Path<"GET">} P
+ * @param {P} path
+ * @param {Params<`GET ${P}`>} params
+ * @param {AbortSignal} signal
+ * @returns {AsyncGenerator<Awaited<Answer<`GET ${P}`>>[]>} */
+export async function* lines(path, params, signal) {
+  const reader = (await request(`GET ${path}`, params, { signal })).body
     ?.pipeThrough(new TextDecoderStream())
     .getReader();
   let rest = "";
@@ -123,6 +141,6 @@ export async function* lines(path, query, signal) {
   }
 }
 
-/** @param {string} name
- * @returns {`extensions/${string}`} */
-export const classPath = (name) => `extensions/${encodeURIComponent(name)}`;
+/** @param {string} name */
+export const schemaOf = (name) =>
+  /** @type {Promise<Schema>} */ (get("extensions/{class}/schema", { class: name }));

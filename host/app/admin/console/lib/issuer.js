@@ -1,6 +1,6 @@
 // Sign-in through an OpenID issuer: the authorization code flow with PKCE (RFC 7636). weir exchanges the code.
 
-import { ApiError, get, sendJson, token } from "./api.js";
+import { ApiError, get, post, token } from "./api.js";
 
 const ATTEMPT_KEY = "weir.sign-in";
 
@@ -62,11 +62,15 @@ export async function completeSignIn() {
       `The issuer refused the sign-in: ${answer.get("error_description") ?? answer.get("error")}`,
     );
   token.clear();
-  const result = await sendJson("POST", "sign-in", {
-    code: answer.get("code"),
-    "code-verifier": attempt.verifier,
-    "redirect-uri": redirectUri(),
-  });
+  const result = await post(
+    "sign-in",
+    {},
+    {
+      code: answer.get("code"),
+      "code-verifier": attempt.verifier,
+      "redirect-uri": redirectUri(),
+    },
+  );
   token.set(result.token, { isRenewable: true });
   return true;
 }

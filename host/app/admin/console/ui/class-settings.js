@@ -1,6 +1,6 @@
 // The configuration of one use of a class: by a binding, or as the lister.
 
-import { classPath, get } from "../lib/api.js";
+import { schemaOf } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { failure, notice, padded } from "./content.js";
 import { checkbox } from "./controls.js";
@@ -28,7 +28,7 @@ export function settingsEditor(filter, extension, use) {
     fill(body, problem, config.node);
   }
 
-  if (extension) get(`${classPath(filter.class)}/schema`).then(show, (error) => show({}, failure(error)));
+  if (extension) schemaOf(filter.class).then(show, (error) => show({}, failure(error)));
   else show({});
   own.node.oninput = () => {
     body.hidden = !own.read();

@@ -1,7 +1,8 @@
 // Modal dialogs, confirmations and notifications.
 
-import { events } from "../lib/api.js";
+import { changeOnce, events, isAlreadyDone } from "../lib/api.js";
 import { h } from "../lib/dom.js";
+import { failure } from "./content.js";
 import { actionForm, button, iconButton, submit } from "./controls.js";
 import { icon } from "./icons.js";
 
@@ -60,28 +61,47 @@ export function dialog(title, ...content) {
   return node;
 }
 
+/** Returns the state that a dialog is to show. If that cannot be read, it shows the error and returns nothing.
+ * @template T
+ * @param {string} title
+ * @param {Promise<T>} request */
+export const stateFor = (title, request) => request.catch((error) => void dialog(title, failure(error)));
+
 /** Asks before a change. The dialog stays open if the change fails.
  * @param {{ title: string, body: Child, label: string, style?: string }} question
- * @param {() => Promise<Announcement | null>} action Makes the change. It returns null if it has shown why it did not. */
+ * @param {(change: Change) => Promise<Announcement | null>} action Returns null if it has shown why it made no change. */
 export function confirm({ title, body, label, style = "destructive" }, action) {
-  const run = async () => {
+  const change = changeOnce();
+
+  /** weir finishes a change that has been sent, so the dialog must not appear to cancel it.
+   * @param {boolean} isLocked */
+  function lock(isLocked) {
+    node.setAttribute("closedby", isLocked ? "none" : "closerequest");
+    for (const control of [cancel, node.querySelector("header button")])
+      control?.toggleAttribute("disabled", isLocked);
+  }
+
+  async function run() {
     // The warning of an earlier change would look like one of this.
     toasts.replaceChildren();
-    const result = await action().catch((error) => {
-      // The user may have closed the dialog while the request was under way. The sign-in page has no toasts.
-      if (!node.open && toasts.isConnected) document.body.appendChild(node).showModal();
-      throw error;
-    });
+    lock(true);
+    let result;
+    try {
+      result = await action(change);
+    } catch (error) {
+      if (!isAlreadyDone(error)) {
+        // Leaving the view closes the dialog. The sign-in page has no toasts.
+        if (!node.open && toasts.isConnected) document.body.appendChild(node).showModal();
+        throw error;
+      }
+      result = { lasting: "That had already been done, so nothing was repeated." };
+    } finally {
+      lock(false);
+    }
     node.close();
     if (result) changed(result);
-  };
-  const node = dialog(
-    title,
-    actionForm(
-      run,
-      body,
-      button("Cancel", () => node.close()),
-      submit(label, style),
-    ),
-  );
+  }
+
+  const cancel = button("Cancel", () => node.close());
+  const node = dialog(title, actionForm(run, body, cancel, submit(label, style)));
 }

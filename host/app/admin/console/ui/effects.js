@@ -1,6 +1,6 @@
 // What a change would do to each subscription, and to topic listings.
 
-import { sendJson } from "../lib/api.js";
+import { post } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { count, plural, reasonOf } from "../lib/format.js";
 import { notice } from "./content.js";
@@ -53,4 +53,4 @@ export function pendingPreview(preview) {
 
 /** @param {{ bindings?: Binding[], remove?: Target[] }} edits */
 export const changePreview = (edits) =>
-  pendingPreview(sendJson("POST", "bindings/diff", edits, { timeout: TIMEOUT_SECONDS }));
+  pendingPreview(post("bindings/diff", { timeout: TIMEOUT_SECONDS }, edits));

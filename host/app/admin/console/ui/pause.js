@@ -1,6 +1,5 @@
 // Pauses of a subscription or a RocketMQ group: what a card says of them, and the button that starts or ends one.
 
-import { call } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { shortTopic, time } from "../lib/format.js";
 import { href, targetOf } from "../lib/links.js";
@@ -52,17 +51,18 @@ export function pauseNotices(consumer) {
 export function pauseButton(target, consumer) {
   const { topic = "", subscription, group } = target;
   const subject = group ? `the group ${group}` : `the subscription ${subscription} of ${shortTopic(topic)}`;
-  const [label, path, done, body] = operatorsPause(consumer)
-    ? ["Resume", "resume", "Pause ended", `The active filters evaluate the backlog of ${subject} at once.`]
+  const pause = operatorsPause(consumer);
+  const [label, done, body] = pause
+    ? ["Resume", "Pause ended", `The active filters evaluate the backlog of ${subject} at once.`]
     : [
         "Pause",
-        "pause",
         "Delivery paused",
         `Nothing is delivered to ${subject} or rejected for it until someone resumes it. Its backlog grows meanwhile.`,
       ];
   const ask = () =>
-    confirm({ title: `${label} delivery?`, body, label, style: "primary" }, async () => {
-      await call("POST", `subscriptions/${path}`, target);
+    confirm({ title: `${label} delivery?`, body, label, style: "primary" }, async (change) => {
+      if (pause) await change("POST subscriptions/resume", { ...target, expect: String(pause.at) });
+      else await change("POST subscriptions/pause", { ...target, expect: "none" });
       return done;
     });
   return button(label, ask, { style: "small" });

@@ -19,11 +19,12 @@ export function recoveryChoice(hasVerdicts = true) {
 
 /** Whether consumers may undo what weir has done, or it has done nothing.
  * @param {Rewind} row */
-const isOpen = ({ rewound, busy, problem }) => !rewound || busy || problem !== null;
+const isOpen = (row) => !row["recovered-at"] && (!row.rewound || row.busy || row.problem !== null);
 
 /** @param {Rewind} row */
 function stateOf(row) {
   const { position, missing, rewound, returning, problem } = row;
+  if (row["recovered-at"]) return badge(`returned at ${time(row["recovered-at"])}`, "good");
   if (!position) return missing.length ? badge("not retained", "bad") : badge("no messages yet");
   if (position === "earliest") return badge("start unknown", "warn");
   if (!rewound && problem) return badge("not returned", "bad");
@@ -81,12 +82,14 @@ function rewindList(page, { rewinds }) {
 }
 
 /** @param {Rollback} rollback */
-function summaryOf({ since, rewinds }) {
+function summaryOf({ since, rewinds, resets, unchanged }) {
   const rejected = `Messages that were rejected ${since ? `since ${time(since)}` : "meanwhile"}`;
-  if (!rewinds.length) return `${rejected} stay acknowledged. There is no Pulsar subscription to rewind.`;
-  return rewinds.some(isOpen)
-    ? `${rejected} stay acknowledged until a rewind returns them.`
-    : `${rejected} return as the list shows.`;
+  if (resets.length && !rewinds.length)
+    return `${rejected} stay consumed until their group's offset is reset.`;
+  if (!rewinds.length) return "weir has found no subscription that has missed messages.";
+  if (rewinds.some(isOpen))
+    return `${rejected} stay acknowledged ${unchanged ? "unless a rewind has returned them" : "until a rewind returns them"}.`;
+  return `${rejected} ${rewinds.every((row) => row["recovered-at"]) ? "were returned" : "return as the list shows"}.`;
 }
 
 /** @param {Page} page

@@ -1,11 +1,11 @@
 // The dialog that rewinds a subscription, or returns only the messages that it has missed.
 
-import { call } from "../lib/api.js";
+import { get, revisionOf } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { plural, shortTopic } from "../lib/format.js";
+import { plural, shortTopic, time as formatTime } from "../lib/format.js";
 import { notice } from "./content.js";
 import { checkbox, field, input, select } from "./controls.js";
-import { confirm } from "./dialogs.js";
+import { confirm, stateFor } from "./dialogs.js";
 
 const POSITIONS = [
   ["time", "A publish time"],
@@ -39,7 +39,13 @@ function describe({ topic, subscription, returning, doubt, note, problem, missin
  * @param {{ topic: string, subscription: string }} target
  * @param {string} [proposed] Message ids, or `earliest`.
  * @param {number | null} [mistakeTime] The time since which acknowledged messages are skipped. */
-export function rewind(session, { topic, subscription }, proposed, mistakeTime) {
+export async function rewind(session, { topic, subscription }, proposed, mistakeTime) {
+  const title = "Rewind this subscription?";
+  const found = await stateFor(title, get("subscriptions", { topic, subscription }));
+  if (!found) return;
+  const expect = revisionOf(found[0]);
+  const earlier =
+    Number(expect) > 0 && notice("plain", `It was last rewound at ${formatTime(Number(expect))}.`);
   const kind = select(POSITIONS, { onchange: adapt });
   const time = input({ type: "datetime-local", step: "any", required: true });
   const id = input({ required: true, placeholder: "ledger:entry:partition", oninput: adapt });
@@ -91,17 +97,16 @@ export function rewind(session, { topic, subscription }, proposed, mistakeTime) 
   adapt();
   const effect = `The subscription ${subscription} of ${shortTopic(topic)} gets the stored messages from this position again. The active filters evaluate them, and its consumers reconnect.`;
   const options = [onlyMissed.node, force.node, ignoreQuota.node];
-  const body = [h("p", "", effect), field("Rewind to", kind), timeField, idField, extent, options];
-  confirm({ title: "Rewind this subscription?", body, label: "Rewind" }, async () => {
-    const request = { topic, subscription, "ignore-quota": ignoreQuota.read() };
+  const body = [h("p", "", effect), earlier, field("Rewind to", kind), timeField, idField, extent, options];
+  confirm({ title, body, label: "Rewind" }, async (change) => {
+    const request = { topic, subscription, expect, "ignore-quota": ignoreQuota.read() };
     if (isRecovery()) {
       const start =
-        kind.value === "time" ? { since: position() } : { since: mistakeTime, position: position() };
-      /** @type {Rollback} */
-      const { rewinds, warnings } = await call("POST", "subscriptions/recover", { ...request, ...start });
+        kind.value === "time" ? { since: position() } : { since: String(mistakeTime), position: position() };
+      const { rewinds, warnings } = await change("POST subscriptions/recover", { ...request, ...start });
       return { lasting: [...rewinds.map(describe), ...warnings.map((it) => `Warning: ${it}`)].join(". ") };
     }
-    await call("POST", "subscriptions/rewind", { ...request, position: position(), force: force.read() });
+    await change("POST subscriptions/rewind", { ...request, position: position(), force: force.read() });
     return `Subscription ${subscription} rewound${partitions() && ` in ${partitions()}`}`;
   });
 }

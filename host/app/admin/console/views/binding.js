@@ -1,6 +1,6 @@
 // The editor of a binding, with a preview on recent messages.
 
-import { ApiError, call, get, isInvalid, isStale, sendJson } from "../lib/api.js";
+import { ApiError, get, isAlreadyDone, isInvalid, isStale, post, revisionOf } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { forgetForm, keepDraft, keptForm, takeDraft } from "../lib/draft.js";
 import { count, plural } from "../lib/format.js";
@@ -22,7 +22,6 @@ import {
   bindingTabs,
   describeIdentity,
   findBinding,
-  revisionOf,
 } from "./binding/stored.js";
 import { targetEditor } from "./binding/target.js";
 
@@ -49,8 +48,7 @@ const PRECEDENCE = "It takes the place of any less specific binding, and yields 
 /** @param {Binding} binding
  * @returns {Promise<{ diagram?: Child, findings: Child }>} */
 async function preview(binding) {
-  /** @type {Preview} */
-  const result = await sendJson("POST", "bindings/preview", binding);
+  const result = await post("bindings/preview", {}, binding);
   const steps = result.filters.map((step, index) => ({ ...binding.filters[index], ...step }));
   const failures = steps.flatMap((step, index) =>
     step.failures.map(
@@ -126,16 +124,16 @@ function announce({ outcome, overrides }) {
 /** Sends a change that weir makes only if the user has seen the active binding, and returns its announcement. Returns
  * null after a conflict.
  * @param {Guard} guard
- * @param {import("./binding/conflict.js").Change} change
+ * @param {import("./binding/conflict.js").Edit} edit
  * @param {(expect: string, isMade: boolean) => Promise<import("../ui/dialogs.js").Announcement>} send */
-async function guarded(guard, change, send) {
-  const expected = () => revisionOf(guard.seenAt(change.target));
+async function guarded(guard, edit, send) {
+  const expected = () => revisionOf(guard.seenAt(edit.target));
   try {
     return await send(expected(), false);
   } catch (error) {
     // weir answers the deletion of a missing binding with 404.
-    const isGone = !change.wanted && error instanceof ApiError && error.status === 404;
-    const outcome = isStale(error) || isGone ? await guard.check(change) : "seen";
+    const isGone = !edit.wanted && error instanceof ApiError && error.status === 404;
+    const outcome = isStale(error) || isAlreadyDone(error) || isGone ? await guard.check(edit) : "seen";
     if (outcome === "seen") throw error;
     return outcome === "made" ? send(expected(), true) : null;
   }
@@ -145,15 +143,15 @@ async function guarded(guard, change, send) {
  * @param {Guard} guard
  * @param {Binding} binding */
 async function save(page, guard, binding) {
-  const change = {
+  const edit = {
     target: binding,
     wanted: binding,
     retry: () => guard.node.closest("form")?.requestSubmit(),
   };
-  if ((await guard.check(change)) === "conflict") return;
+  if ((await guard.check(edit)) === "conflict") return;
   const { findings } = await preview(binding).catch(async (error) => {
     // A binding can be valid although its messages cannot be read, which this request tells apart.
-    await sendJson("POST", "bindings/check", binding).catch(async (cause) => {
+    await post("bindings/check", {}, binding).catch(async (cause) => {
       if (isInvalid(cause) || (cause instanceof ApiError && cause.code === "conflict"))
         throw await locate(binding, cause);
     });
@@ -173,10 +171,10 @@ async function save(page, guard, binding) {
     anyway.node,
   ];
   const title = replaced ? "Replace the existing binding?" : "Save this binding?";
-  confirm({ title, body, label: "Save", style: "primary" }, () =>
-    guarded(guard, change, async (expect, isMade) => {
+  confirm({ title, body, label: "Save", style: "primary" }, (change) =>
+    guarded(guard, edit, async (expect, isMade) => {
       const saved = await anyway.send((force) =>
-        sendJson("POST", "bindings", binding, { expect, force, "allow-rejects": force }),
+        change("POST bindings", { expect, force, "allow-rejects": force }, binding),
       );
       const { topic, from } = page.params;
       forgetForm(page);
@@ -192,18 +190,18 @@ async function save(page, guard, binding) {
  * @param {Guard} guard
  * @param {Binding} binding */
 function remove(page, guard, binding) {
-  const change = { target: binding, retry: () => remove(page, guard, guard.base() ?? binding) };
+  const edit = { target: binding, retry: () => remove(page, guard, guard.base() ?? binding) };
   const effect = binding.required
     ? "Every role can then read what it has hidden, also in stored messages."
     : "Unless another binding matches, consumers get every message.";
   const text = `Its filters no longer apply to ${describeTarget(binding)}. ${effect} You can restore it from its history.`;
   const anyway = override();
   const body = [h("p", "", text), changePreview({ remove: [targetOf(binding)] }), anyway.node];
-  confirm({ title: "Delete this binding?", body, label: "Delete" }, () =>
-    guarded(guard, change, async (expect, isMade) => {
+  confirm({ title: "Delete this binding?", body, label: "Delete" }, (change) =>
+    guarded(guard, edit, async (expect, isMade) => {
       if (!isMade)
         await anyway.send((isAllowed) =>
-          call("DELETE", "bindings", { ...targetOf(binding), expect, "allow-rejects": isAllowed }),
+          change("DELETE bindings", { ...targetOf(binding), expect, "allow-rejects": isAllowed }),
         );
       forgetForm(page);
       go(href("bindings"));

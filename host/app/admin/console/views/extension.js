@@ -1,6 +1,6 @@
 // One extension, with a tab for each aspect.
 
-import { call, classPath } from "../lib/api.js";
+import { get } from "../lib/api.js";
 import { href } from "../lib/links.js";
 import { isViewer, lacksToken } from "../lib/session.js";
 import { heading, link, needsContent, needsToken, notice, tabs } from "../ui/content.js";
@@ -18,7 +18,7 @@ export async function extensionView(page) {
   const { class: name, scope, tab = "status" } = page.params;
   if (!name) throw new Error("The address names no class.");
   /** @returns {Promise<Extension>} */
-  const load = () => call("GET", classPath(name), { scope });
+  const load = () => get("extensions/{class}", { class: name, scope });
   const extension = await load();
   const title = heading(
     name,

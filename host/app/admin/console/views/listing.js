@@ -44,10 +44,10 @@ function describeSize({ topics, total }) {
 async function result(page, namespace) {
   const { role, properties, pattern } = page.params;
   const version = page.params.client ?? (pattern && properties && JAVA);
-  const path = namespace.split("/", 2).map(encodeURIComponent).join("/");
+  const [tenant, local] = namespace.split("/");
   const listing = await get(
-    `listing/preview/${path}`,
-    { role, properties, pattern, "client-version": version, limit: MAX_TOPICS },
+    "listing/preview/{tenant}/{namespace}",
+    { tenant, namespace: local, role, properties, pattern, "client-version": version, limit: MAX_TOPICS },
     page.signal,
   );
   return [

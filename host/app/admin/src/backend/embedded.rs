@@ -1,31 +1,26 @@
 //! The embedded broker as the backend.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
-use weir_broker::usage::BrokerUsage;
-use weir_broker::{
-    Broker, BrokerError, DeliveryState, MAX_QUARANTINE_PAGE, Measured, PolicyScope, Retention,
-};
+use weir_broker::{Broker, BrokerError, DeliveryState, MAX_QUARANTINE_PAGE, PolicyScope, Retention};
 use weir_filter::PauseStatus;
 use weir_inspect::{
     BacklogAnalysis, ConsumerStats, Decision, Diagnosis, Inspector, NoRetention, Positions, Replay, Start,
-    SubscriptionRoles, SubscriptionStats, ToolError, TopicStats,
+    SubscriptionRoles, SubscriptionStats, TopicStats,
 };
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
-use weir_model::GatewayStatus;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
-use weir_plan::{Cluster, PlanResult, Quarantined};
+use weir_plan::{Cluster, PlanResult, Quarantined, Reply};
 use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
 
-use super::{Backend, Findings, TopicActivity, TopicDetails, Totals};
+use super::{Backend, Findings, Totals};
 use crate::http::errors::{ApiError, ApiResult};
-use crate::pulsar::lookup::partition_names;
 use crate::weir::quarantine::{MessageId, Quarantine, topic_of_message};
 
 /// The name of the only bundle of a namespace.
@@ -61,18 +56,11 @@ fn subscription_stats(stats: weir_broker::SubscriptionStats) -> SubscriptionStat
 }
 
 impl Cluster for EmbeddedBackend {
-    fn is_granted<'a>(
-        &'a self,
-        role: &'a str,
-        permission: &'a Permission,
-    ) -> BoxFuture<'a, Result<bool, ToolError>> {
+    fn is_granted<'a>(&'a self, role: &'a str, permission: &'a Permission) -> Reply<'a, bool> {
         Box::pin(async move { Ok(self.broker.is_granted(role, permission)) })
     }
 
-    fn namespaces<'a>(
-        &'a self,
-        tenant: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, ToolError>> {
+    fn namespaces<'a>(&'a self, tenant: Option<&'a str>) -> Reply<'a, Vec<NamespaceName>> {
         Box::pin(async move {
             let mut namespaces = Vec::new();
             for name in
@@ -96,11 +84,11 @@ impl Cluster for EmbeddedBackend {
         self.broker.topic_names()
     }
 
-    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>> {
+    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> Reply<'a, Option<u32>> {
         Box::pin(async move { Ok(self.broker.partitions(topic, false)?) })
     }
 
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<TopicStats, ToolError>> {
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> Reply<'a, TopicStats> {
         Box::pin(async move {
             let all = self.broker.topic(topic, false).await?.stats().await?.subscriptions.into_iter();
             Ok(TopicStats {
@@ -109,11 +97,7 @@ impl Cluster for EmbeddedBackend {
         })
     }
 
-    fn positions<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscriptions: &'a [String],
-    ) -> BoxFuture<'a, Result<Positions, ToolError>> {
+    fn positions<'a>(&'a self, topic: &'a TopicName, subscriptions: &'a [String]) -> Reply<'a, Positions> {
         Box::pin(async move {
             let topic = self.broker.topic(topic, false).await?;
             let mut positions = Positions {
@@ -136,20 +120,11 @@ impl Cluster for EmbeddedBackend {
         })
     }
 
-    fn seek<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), ToolError>> {
+    fn seek<'a>(&'a self, topic: &'a TopicName, subscription: &'a str, to: SeekTo) -> Reply<'a, ()> {
         Box::pin(async move { Ok(self.broker.topic(topic, false).await?.seek(subscription, to).await?) })
     }
 
-    fn quarantined<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Quarantined>, ToolError>> {
+    fn quarantined<'a>(&'a self, topic: &'a TopicName, subscription: &'a str) -> Reply<'a, Vec<Quarantined>> {
         Box::pin(async move {
             let mut all = Vec::new();
             for partition in self.partitions(topic).await? {
@@ -187,7 +162,7 @@ impl Cluster for EmbeddedBackend {
         topic: &'a TopicName,
         subscription: Option<&'a str>,
         start: Start,
-    ) -> BoxFuture<'a, Result<Replay, ToolError>> {
+    ) -> Reply<'a, Replay> {
         Box::pin(async move {
             let from = match start {
                 Start::At(position) => SeekTo::Position(position),
@@ -206,7 +181,7 @@ impl Cluster for EmbeddedBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         _: bool,
-    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>> {
+    ) -> Reply<'a, SubscriptionRoles> {
         Box::pin(async move { Ok(self.broker.topic(topic, false).await?.roles(subscription).await?) })
     }
 
@@ -220,10 +195,6 @@ impl Cluster for EmbeddedBackend {
 }
 
 impl Backend for EmbeddedBackend {
-    fn mode(&self) -> &'static str {
-        "embedded"
-    }
-
     fn embedded(&self) -> Option<&Arc<Broker>> {
         Some(&self.broker)
     }
@@ -232,20 +203,8 @@ impl Backend for EmbeddedBackend {
         self.broker.inspector()
     }
 
-    fn unready_reason(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(async move { None })
-    }
-
-    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayStatus>> {
-        Box::pin(async move { None })
-    }
-
-    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>> {
+    fn tenants(&self) -> Reply<'_, Vec<String>> {
         Box::pin(async move { Ok(self.broker.tenants()) })
-    }
-
-    fn lacks_namespace(&self, namespace: &NamespaceName) -> bool {
-        !self.broker.has_namespace(namespace)
     }
 
     fn check_bundle(&self, namespace: &NamespaceName, bundle: &str) -> ApiResult<()> {
@@ -256,20 +215,12 @@ impl Backend for EmbeddedBackend {
         Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason))
     }
 
-    fn topic_details<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>> {
-        Box::pin(async move {
-            let info = self.broker.info(topic)?;
-            let activity = activity(&self.broker, topic, info.partitions).await;
-            Some(TopicDetails { properties: info.properties, activity })
-        })
-    }
-
     fn analyze_backlog<'a>(
         &'a self,
         topic: &'a TopicName,
         subscription: &'a str,
         from: Option<Position>,
-    ) -> BoxFuture<'a, Result<BacklogAnalysis, ToolError>> {
+    ) -> Reply<'a, BacklogAnalysis> {
         Box::pin(async move {
             Ok(self.broker.topic(topic, false).await?.analyze_backlog(subscription, from).await?)
         })
@@ -280,7 +231,7 @@ impl Backend for EmbeddedBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         force: bool,
-    ) -> BoxFuture<'a, Result<(), ToolError>> {
+    ) -> Reply<'a, ()> {
         Box::pin(async move {
             Ok(self.broker.topic(topic, false).await?.delete_subscription(subscription, force).await?)
         })
@@ -291,7 +242,7 @@ impl Backend for EmbeddedBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         role: &'a str,
-    ) -> BoxFuture<'a, Result<(), ToolError>> {
+    ) -> Reply<'a, ()> {
         Box::pin(
             async move { Ok(self.broker.topic(topic, false).await?.assign_role(subscription, role).await?) },
         )
@@ -344,10 +295,6 @@ impl Backend for EmbeddedBackend {
         });
     }
 
-    fn usage(&self) -> BoxFuture<'_, Option<Measured<BrokerUsage>>> {
-        Box::pin(async move { Some(self.broker.usage().await) })
-    }
-
     fn totals(&self) -> Totals {
         Totals { broker: self.broker.metrics(), ..Totals::default() }
     }
@@ -355,17 +302,4 @@ impl Backend for EmbeddedBackend {
     fn filter_stats(&self) -> Vec<SubscriptionFilterStats> {
         self.broker.filter_stats()
     }
-}
-
-async fn activity(broker: &Broker, name: &TopicName, partitions: Option<u32>) -> Option<TopicActivity> {
-    let (mut activity, mut subscriptions) = (TopicActivity::default(), BTreeSet::new());
-    for partition in partition_names(name, partitions) {
-        // A topic that is being deleted must not fail the page.
-        let stats = broker.loaded_topic(&partition)?.stats().await.ok()?;
-        activity.rate_in += stats.msg_rate_in;
-        activity.storage_bytes += stats.storage_size;
-        activity.backlog += stats.subscriptions.values().map(|it| it.msg_backlog).sum::<u64>();
-        subscriptions.extend(stats.subscriptions.into_keys());
-    }
-    Some(TopicActivity { subscriptions: subscriptions.len(), ..activity })
 }

@@ -3,32 +3,27 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use weir_broker::usage::BrokerUsage;
-use weir_broker::{Broker, BrokerMetrics, Measured};
+use weir_broker::{Broker, BrokerMetrics};
 use weir_inspect::{
     BacklogAnalysis, Diagnosis, Inspector, NoRetention, Positions, Replay, Start, SubscriptionRoles,
-    ToolError, TopicStats,
+    TopicStats,
 };
 use weir_listing::{AcceptedQuery, ListResponse};
-use weir_model::{GatewayStatus, GatewaySubscription};
+use weir_model::GatewaySubscription;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
-use weir_plan::{Cluster, PlanResult, Quarantined};
+use weir_plan::{Cluster, PlanResult, Quarantined, Reply};
 use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
 
-use super::{Backend, Findings, TopicDetails, Totals};
+use super::{Backend, Findings, Totals};
 use crate::http::errors::{ApiError, ApiResult};
 use crate::weir::quarantine::{MessageId, Quarantine};
 
 pub(super) struct GatewayBackend(pub(super) Arc<Gateway>);
 
 impl Cluster for GatewayBackend {
-    fn is_granted<'a>(
-        &'a self,
-        role: &'a str,
-        permission: &'a Permission,
-    ) -> BoxFuture<'a, Result<bool, ToolError>> {
+    fn is_granted<'a>(&'a self, role: &'a str, permission: &'a Permission) -> Reply<'a, bool> {
         Box::pin(async move {
             let mut grants = Vec::new();
             for scope in permission.scopes() {
@@ -38,10 +33,7 @@ impl Cluster for GatewayBackend {
         })
     }
 
-    fn namespaces<'a>(
-        &'a self,
-        tenant: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, ToolError>> {
+    fn namespaces<'a>(&'a self, tenant: Option<&'a str>) -> Reply<'a, Vec<NamespaceName>> {
         Box::pin(async move { self.0.namespaces(tenant).await })
     }
 
@@ -57,11 +49,11 @@ impl Cluster for GatewayBackend {
         self.0.filtered_topics()
     }
 
-    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>> {
+    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> Reply<'a, Option<u32>> {
         Box::pin(async move { self.0.partitions(topic).await })
     }
 
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<TopicStats, ToolError>> {
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> Reply<'a, TopicStats> {
         Box::pin(async move {
             let mut stats = self.0.stats(topic).await?;
             for (name, pause) in self.0.pauses(topic) {
@@ -71,28 +63,15 @@ impl Cluster for GatewayBackend {
         })
     }
 
-    fn positions<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscriptions: &'a [String],
-    ) -> BoxFuture<'a, Result<Positions, ToolError>> {
+    fn positions<'a>(&'a self, topic: &'a TopicName, subscriptions: &'a [String]) -> Reply<'a, Positions> {
         Box::pin(self.0.positions(topic, subscriptions))
     }
 
-    fn seek<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), ToolError>> {
+    fn seek<'a>(&'a self, topic: &'a TopicName, subscription: &'a str, to: SeekTo) -> Reply<'a, ()> {
         Box::pin(async move { self.0.seek(topic, subscription, to).await })
     }
 
-    fn quarantined<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Quarantined>, ToolError>> {
+    fn quarantined<'a>(&'a self, topic: &'a TopicName, subscription: &'a str) -> Reply<'a, Vec<Quarantined>> {
         Box::pin(async move {
             let letters = self.0.dead_letters(topic, subscription).await?.into_iter();
             Ok(letters
@@ -110,7 +89,7 @@ impl Cluster for GatewayBackend {
         topic: &'a TopicName,
         subscription: Option<&'a str>,
         start: Start,
-    ) -> BoxFuture<'a, Result<Replay, ToolError>> {
+    ) -> Reply<'a, Replay> {
         Box::pin(async move { self.0.replay(topic, subscription, start).await })
     }
 
@@ -123,7 +102,7 @@ impl Cluster for GatewayBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         with_record: bool,
-    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>> {
+    ) -> Reply<'a, SubscriptionRoles> {
         Box::pin(self.0.roles(topic, subscription, with_record))
     }
 
@@ -137,10 +116,6 @@ impl Cluster for GatewayBackend {
 }
 
 impl Backend for GatewayBackend {
-    fn mode(&self) -> &'static str {
-        "gateway"
-    }
-
     fn embedded(&self) -> Option<&Arc<Broker>> {
         None
     }
@@ -149,31 +124,12 @@ impl Backend for GatewayBackend {
         self.0.inspector()
     }
 
-    fn unready_reason(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(async move { self.0.cluster_error().await })
-    }
-
-    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayStatus>> {
-        Box::pin(async move {
-            let (cluster_error, status) = tokio::join!(self.0.cluster_error(), self.0.status_with_advice());
-            Some(GatewayStatus { cluster_error, namespaces: self.0.indexed_namespaces(), ..status })
-        })
-    }
-
-    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>> {
+    fn tenants(&self) -> Reply<'_, Vec<String>> {
         Box::pin(async move { self.0.tenants().await })
-    }
-
-    fn lacks_namespace(&self, _: &NamespaceName) -> bool {
-        false
     }
 
     fn check_bundle(&self, _: &NamespaceName, _: &str) -> ApiResult<()> {
         Err(ApiError::unsupported("a gateway cannot list one bundle; use the cluster's admin URL"))
-    }
-
-    fn topic_details<'a>(&'a self, _: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>> {
-        Box::pin(async move { None })
     }
 
     fn analyze_backlog<'a>(
@@ -181,7 +137,7 @@ impl Backend for GatewayBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         from: Option<Position>,
-    ) -> BoxFuture<'a, Result<BacklogAnalysis, ToolError>> {
+    ) -> Reply<'a, BacklogAnalysis> {
         Box::pin(async move { self.0.analyze_backlog(topic, subscription, from).await })
     }
 
@@ -190,7 +146,7 @@ impl Backend for GatewayBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         force: bool,
-    ) -> BoxFuture<'a, Result<(), ToolError>> {
+    ) -> Reply<'a, ()> {
         Box::pin(async move { self.0.delete_subscription(topic, subscription, force).await })
     }
 
@@ -199,7 +155,7 @@ impl Backend for GatewayBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         role: &'a str,
-    ) -> BoxFuture<'a, Result<(), ToolError>> {
+    ) -> Reply<'a, ()> {
         Box::pin(async move { self.0.assign_role(topic, subscription, role).await })
     }
 
@@ -242,13 +198,6 @@ impl Backend for GatewayBackend {
                 visit(&topic, &subscription, Findings { quarantined: size.messages, ..Findings::default() });
             }
         }
-    }
-
-    fn usage(&self) -> BoxFuture<'_, Option<Measured<BrokerUsage>>> {
-        Box::pin(async move {
-            // Only the cluster knows them. Zeros would be wrong.
-            None
-        })
     }
 
     fn totals(&self) -> Totals {

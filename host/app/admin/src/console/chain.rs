@@ -87,6 +87,8 @@ impl ChainView {
         steps.by_ref().take(bound).for_each(|step| step.source = "binding");
         if let Some(own) = steps.next() {
             own.source = "consumer";
+            let reference = registration.as_ref().and_then(|it| it.refers_to.as_ref());
+            own.config = reference.and_then(|it| it.config.clone()).filter(|_| access.sees_configs);
             own.scope = registration.and(group.group()).map(str::to_owned);
         }
         view

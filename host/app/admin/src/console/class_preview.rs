@@ -2,47 +2,28 @@
 
 use axum::Json;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 use weir_commit::Proposal;
+use weir_model::routes::{ClassAction, PreviewExtension};
 use weir_model::{ListingChange, build_label};
 use weir_registry::{ClassRequests as _, ExtensionInfo, Registry};
 use weir_state::Needed;
 use weir_types::{ClassName, Key};
 
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
-use crate::http::route_builder::{Api, post};
 use crate::weir::change::{Changed, Intent, Subject, change};
 use crate::weir::chosen_classes::check_removal;
 use crate::weir::class_change::warnings;
 use crate::weir::extensions::key_of;
 
-pub(super) fn routes() -> Api {
-    let preview = post(preview, "Show what a promotion, a removal or a rollback of an extension would do");
-    Api::new().route("/extensions/{class}/preview", preview)
-}
-
-#[derive(Clone, Copy, PartialEq, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-enum ClassAction {
-    Promote,
-    Remove,
-    Rollback,
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct ClassPreviewParams {
-    change: ClassAction,
-    /// `TOPIC@GROUP` selects a RocketMQ group's own registration, which can only be removed.
-    scope: Option<String>,
-}
-
 /// A class after a change.
 #[derive(Default, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-struct ClassPreview {
+pub(super) struct ClassPreview {
     /// Pass this as `expect` to make the change only if the class is still the same.
     revision: String,
     /// The active version now.
@@ -60,6 +41,8 @@ struct ClassPreview {
     /// What it does to topic listings, if it changes the lister in use.
     listings: Option<ListingChange>,
 }
+
+impl Answers<Value> for Json<ClassPreview> {}
 
 async fn dry_run(
     access: &Access,
@@ -97,10 +80,11 @@ async fn dry_run(
     change(access, Intent::Preview, Subject::Class(Needed::default()), edit).await
 }
 
-async fn preview(
+pub(super) async fn preview(
+    QueryParams(PreviewExtension { change, scope, .. }): QueryParams<PreviewExtension>,
     access: Access,
     class: ClassName,
-    QueryParams(ClassPreviewParams { change, scope }): QueryParams<ClassPreviewParams>,
+
     _: NoBody,
 ) -> ApiResult<Json<ClassPreview>> {
     if scope.is_some() {

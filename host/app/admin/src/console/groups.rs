@@ -4,43 +4,33 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde_json::Value;
 use weir_filter::PauseReason;
 use weir_model::ErrorCode;
+use weir_model::routes::SearchGroups;
 use weir_types::Scope;
 
 use super::chain::ChainView;
 use super::paging::Page;
 use crate::blocking::blocking;
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::ApiResult;
 use crate::http::extractors::QueryParams;
-use crate::http::route_builder::{Api, get};
 use crate::weir::attention::{self, Attention, AttentionKind};
 use crate::weir::rocketmq::describe_topic;
 use crate::{Admin, Shared};
 
-pub(super) fn routes() -> Api {
-    Api::new().route("/rocketmq/groups", get(list, "Search RocketMQ consumer groups, one page at a time"))
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct GroupSearch {
-    /// Text that `TOPIC@GROUP` or the name of one of its classes contains, in any case.
-    search: Option<String>,
-    /// The number of groups to skip.
-    offset: Option<usize>,
-    /// The page size: 50 by default, and at most 500.
-    limit: Option<usize>,
-}
-
 /// A page of RocketMQ groups, sorted by topic and group.
 #[derive(Serialize, JsonSchema)]
-struct GroupPage {
+pub(super) struct GroupPage {
     /// The number of matches on all pages.
     total: usize,
     groups: Vec<GroupRow>,
 }
+
+impl Answers<Value> for Json<GroupPage> {}
 
 /// A consumer group on one topic.
 #[derive(Serialize, JsonSchema)]
@@ -62,10 +52,10 @@ struct GroupRow {
     attention: Vec<Attention>,
 }
 
-async fn list(
+pub(super) async fn list(
+    QueryParams(SearchGroups { search, offset, limit }): QueryParams<SearchGroups>,
     admin: Shared,
     access: Access,
-    QueryParams(GroupSearch { search, offset, limit }): QueryParams<GroupSearch>,
 ) -> ApiResult<Json<GroupPage>> {
     let page = Page::new(search, offset, limit)?;
     let is_shown = |item: &Attention| {

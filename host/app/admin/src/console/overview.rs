@@ -5,15 +5,18 @@ use std::time::Duration;
 use axum::Json;
 use schemars::JsonSchema;
 use serde::Serialize;
+use serde_json::Value;
 use weir_filter::chain::add_counts;
+use weir_model::routes::GetOverview;
 use weir_model::{VerdictCounts, build_label, timestamp};
 use weir_registry::{ExtensionInfo, RolledBackVersion};
 use weir_state::{SharedState, forget_command};
 
 use crate::blocking::blocking;
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::ApiResult;
-use crate::http::route_builder::{Api, get};
+use crate::http::extractors::QueryParams;
 use crate::weir::attention::{self, Attention, AttentionKind};
 use crate::weir::extensions::{is_for_everyone, missing};
 use crate::weir::{bindings, status};
@@ -23,14 +26,10 @@ const MAX_ITEMS_PER_KIND: usize = 20;
 /// How long a rollback is reported.
 const ROLLBACK_NOTICE: Duration = Duration::from_secs(24 * 60 * 60);
 
-pub(super) fn routes() -> Api {
-    Api::new().route("/overview", get(overview, "Get health, message counts and what needs attention"))
-}
-
 /// The counts of this instance and what needs attention on any, limited to the caller's tenants.
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-struct Overview {
+pub(super) struct Overview {
     /// The time of the counts, in milliseconds since the Unix epoch.
     at: u64,
     ready: bool,
@@ -47,7 +46,9 @@ struct Overview {
     attention_total: usize,
 }
 
-async fn overview(access: Access) -> ApiResult<Json<Overview>> {
+impl Answers<Value> for Json<Overview> {}
+
+pub(super) async fn overview(_: QueryParams<GetOverview>, access: Access) -> ApiResult<Json<Overview>> {
     let extensions = blocking(&access.admin, |extensions| extensions.list()).await?;
     let (scan, mut items) = attention::find(&access, |_| true).await?;
     for mut rollback in extensions.iter().flat_map(rollbacks) {
@@ -63,7 +64,7 @@ async fn overview(access: Access) -> ApiResult<Json<Overview>> {
         add_counts(&mut counts, activity.counts);
         filtered_subscriptions += activity.subscriptions;
     }
-    for class in missing(access.clone()).await?.0 {
+    for class in missing(&access).await? {
         items.push(Attention {
             class: Some(class.class),
             ..Attention::new(AttentionKind::MissingClass, class.reason)

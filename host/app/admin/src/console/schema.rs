@@ -2,19 +2,19 @@
 
 use axum::Json;
 use serde_json::Value;
+use weir_model::routes::GetConfigSchema;
 use weir_types::ClassName;
 
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::route_builder::{Api, get};
-
-pub(super) fn routes() -> Api {
-    Api::new()
-        .route("/extensions/{class}/schema", get(schema, "Get the JSON Schema of a class's configuration"))
-}
+use crate::http::extractors::QueryParams;
 
 /// Every role may read the schema of an installed class, because every tenant may bind it.
-async fn schema(access: Access, class: ClassName) -> ApiResult<Json<Value>> {
+pub(super) async fn schema(
+    _: QueryParams<GetConfigSchema>,
+    access: Access,
+    class: ClassName,
+) -> ApiResult<Json<Value>> {
     if class.tenant().is_some() {
         access.require_owner(class.tenant()).await?;
     }

@@ -4,25 +4,22 @@ use axum::Json;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
+use serde_json::Value;
+use weir_model::routes::{GetSession, ListTenants};
 use weir_types::access::Permission;
 
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::ApiResult;
-use crate::http::route_builder::{Api, get};
+use crate::http::extractors::QueryParams;
 
 /// Number of tenants about which a gateway asks its cluster at a time.
 const CONCURRENT_TENANTS: usize = 8;
 
-pub(super) fn routes() -> Api {
-    Api::new()
-        .route("/session", get(session, "Get the caller's role, and weir's mode and version"))
-        .route("/tenants", get(tenants, "List the tenants that the caller manages, with their namespaces"))
-}
-
 /// The caller and the instance.
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-struct Session {
+pub(super) struct Session {
     version: &'static str,
     /// How Pulsar clients are served: `embedded` or `gateway`.
     mode: &'static str,
@@ -37,12 +34,14 @@ struct Session {
     read_only: bool,
 }
 
-async fn session(access: Access) -> Json<Session> {
+impl Answers<Value> for Json<Session> {}
+
+pub(super) async fn session(_: QueryParams<GetSession>, access: Access) -> Json<Session> {
     let Access { admin, caller, sees_configs, .. } = access;
     let has_read_only_role = admin.authenticator.is_read_only(&caller);
     Json(Session {
         version: env!("CARGO_PKG_VERSION"),
-        mode: admin.backend().mode(),
+        mode: if admin.backend().gateway().is_some() { "gateway" } else { "embedded" },
         cluster: admin.options.cluster.clone(),
         authentication: match (admin.authenticator.is_enabled(), admin.authenticator.has_admin_token()) {
             (true, _) => "on",
@@ -58,13 +57,18 @@ async fn session(access: Access) -> Json<Session> {
 
 /// A tenant of which the caller is an admin.
 #[derive(Serialize, JsonSchema)]
-struct ManagedTenant {
+pub(super) struct ManagedTenant {
     name: String,
     /// Each as `TENANT/NAMESPACE`.
     namespaces: Vec<String>,
 }
 
-async fn tenants(access: Access) -> ApiResult<Json<Vec<ManagedTenant>>> {
+impl Answers<Value> for Json<Vec<ManagedTenant>> {}
+
+pub(super) async fn tenants(
+    _: QueryParams<ListTenants>,
+    access: Access,
+) -> ApiResult<Json<Vec<ManagedTenant>>> {
     let admin = &access.admin;
     let mut names = admin.backend().tenants().await?;
     names.sort();

@@ -1,25 +1,27 @@
 //! Route that searches the topics of a namespace, one page at a time. It loads no topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Json;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde_json::Value;
+use weir_broker::Broker;
 use weir_listing::Names;
+use weir_model::routes::SearchTopics;
 use weir_types::{Mode, NamespaceName, TopicName};
 
 use super::paging::Page;
 use crate::Admin;
-use crate::backend::TopicActivity;
 use crate::blocking::blocking;
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
-use crate::http::route_builder::{Api, get};
-use crate::pulsar::lookup::require_namespace;
+use crate::pulsar::lookup::{partition_names, require_namespace};
 
 /// A namespace with fewer topics is listed again for each request.
 const MIN_CACHED_TOPICS: usize = 10_000;
@@ -51,29 +53,15 @@ impl TopicSearchCache {
     }
 }
 
-pub(super) fn routes() -> Api {
-    Api::new().route("/topics", get(list, "Search the topics of a namespace, one page at a time"))
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct TopicSearch {
-    /// `TENANT/NAMESPACE`.
-    namespace: String,
-    /// Text that the local name contains, in any case.
-    search: Option<String>,
-    /// The number of topics to skip.
-    offset: Option<usize>,
-    /// The page size: 50 by default, and at most 500.
-    limit: Option<usize>,
-}
-
 /// A page of topics, sorted by name.
 #[derive(Serialize, JsonSchema)]
-struct TopicPage {
+pub(super) struct TopicPage {
     /// The number of matches on all pages.
     total: usize,
     topics: Vec<TopicRow>,
 }
+
+impl Answers<Value> for Json<TopicPage> {}
 
 /// A topic with all its partitions.
 #[derive(Serialize, JsonSchema)]
@@ -87,7 +75,22 @@ struct TopicRow {
     activity: Option<TopicActivity>,
 }
 
-async fn list(access: Access, QueryParams(params): QueryParams<TopicSearch>) -> ApiResult<Json<TopicPage>> {
+/// The statistics of a loaded topic.
+#[derive(Default, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+struct TopicActivity {
+    /// Unacknowledged messages, summed over the subscriptions.
+    backlog: u64,
+    subscriptions: usize,
+    /// Messages published per second.
+    rate_in: f64,
+    storage_bytes: u64,
+}
+
+pub(super) async fn list(
+    QueryParams(params): QueryParams<SearchTopics>,
+    access: Access,
+) -> ApiResult<Json<TopicPage>> {
     let (admin, page) = (&access.admin, Page::new(params.search, params.offset, params.limit)?);
     let namespace =
         NamespaceName::new(&params.namespace).map_err(|error| ApiError::bad_request(error.to_string()))?;
@@ -98,16 +101,34 @@ async fn list(access: Access, QueryParams(params): QueryParams<TopicSearch>) -> 
         blocking(admin, move |_| page.select(all.iter().cloned(), |it| it.0.local().to_owned())).await?;
     let mut topics = Vec::new();
     for (name, partitions) in found {
-        let details = admin.backend().topic_details(&name).await;
-        let (properties, activity) = details.map_or((None, None), |it| (Some(it.properties), it.activity));
-        topics.push(TopicRow {
+        let mut row = TopicRow {
             name: name.to_string(),
             partitions: partitions.unwrap_or(0),
-            properties,
-            activity,
-        });
+            properties: None,
+            activity: None,
+        };
+        if let Some(broker) = admin.backend().embedded()
+            && let Some(info) = broker.info(&name)
+        {
+            row.activity = activity(broker, &name, info.partitions).await;
+            row.properties = Some(info.properties);
+        }
+        topics.push(row);
     }
     Ok(Json(TopicPage { total, topics }))
+}
+
+async fn activity(broker: &Broker, name: &TopicName, partitions: Option<u32>) -> Option<TopicActivity> {
+    let (mut activity, mut subscriptions) = (TopicActivity::default(), BTreeSet::new());
+    for partition in partition_names(name, partitions) {
+        // A topic that is being deleted must not fail the page.
+        let stats = broker.loaded_topic(&partition)?.stats().await.ok()?;
+        activity.rate_in += stats.msg_rate_in;
+        activity.storage_bytes += stats.storage_size;
+        activity.backlog += stats.subscriptions.values().map(|it| it.msg_backlog).sum::<u64>();
+        subscriptions.extend(stats.subscriptions.into_keys());
+    }
+    Some(TopicActivity { subscriptions: subscriptions.len(), ..activity })
 }
 
 async fn base_topics(admin: &Admin, namespace: NamespaceName) -> ApiResult<BaseTopics> {

@@ -4,13 +4,15 @@
 //! through weir's own routes, and the reading of configurations, messages, rows of tables, the audit log and a gateway's
 //! topics.
 
-use axum::extract::{ConnectInfo, FromRequestParts as _, MatchedPath, Request};
+use axum::extract::{ConnectInfo, FromRequestParts as _, MatchedPath, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use serde::Deserialize;
 use weir_auth::{Caller, Credentials};
+use weir_model::policy;
+use weir_model::route::{Need, Policy, Rule, Shows};
 use weir_plan::PlanError;
 use weir_table::TableName;
 use weir_types::access::Permission;
@@ -20,8 +22,8 @@ use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{PathNames, QueryParams};
 use super::listener::Peer;
-use super::paths;
-use super::permissions::{self, Need, Rule};
+use super::signature::Operations;
+use super::{paths, receipts};
 use crate::Shared;
 use crate::pulsar::embedded;
 
@@ -54,56 +56,66 @@ pub(crate) fn refuse_read_only(admin: &Shared, caller: &Caller) -> ApiResult<()>
 
 /// Middleware that checks the permission of the route, and adds the [`Access`] to the request.
 pub(crate) async fn guard(
-    admin: Shared,
+    State((admin, operations)): State<(Shared, Operations)>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     request: Request,
     next: Next,
-) -> Response {
+) -> ApiResult<Response> {
     let (mut parts, body) = request.into_parts();
+    let operation = operations.matched(&parts.method, &parts.extensions);
     let route = parts.extensions.get::<MatchedPath>().cloned();
-    let route = route.as_ref().map(MatchedPath::as_str);
-    let admitted = async {
-        let access = authorize(admin, peer, route, &mut parts).await?;
-        enforce_required(&access, route.unwrap_or_default(), &mut parts)
-            .await
-            .map(|refusal| (access, refusal))
+    let route = route.as_ref().map_or("", MatchedPath::as_str);
+    let policy = match operation {
+        Some(operation) => operation.policy,
+        // A path without a route only learns that it is unsupported.
+        None if route.is_empty() => policy!(Role),
+        None => policy!(Superuser),
     };
-    let (access, refusal_of_copies) = match admitted.await {
-        Ok(admitted) => admitted,
-        Err(error) => return error.into_response(),
+    let access = authorize(admin, peer, route, policy, &mut parts).await?;
+    let refusal_of_copies = match policy.required.filter(|_| route.starts_with("/admin/")) {
+        Some(rule) => enforce_required(&access, rule, &mut parts).await?,
+        None => None,
     };
-    parts.extensions.insert(access);
-    let only_reads =
-        |route: &str| ["/analyzeBacklog", "/preview", "/check", "/diff"].iter().any(|it| route.ends_with(it));
-    let is_change = !parts.method.is_safe() && route.is_some_and(|route| !only_reads(route));
-    let response = next.run(Request::from_parts(parts, body));
-    if !is_change {
-        return super::copies::withhold(refusal_of_copies, response.await).await.into_response();
-    }
+    parts.extensions.insert(access.clone());
+    let only_reads = ["/analyzeBacklog", "/preview", "/check", "/diff"].iter().any(|it| route.ends_with(it));
+    let request = Request::from_parts(parts, body);
+    let Some(change) = operation.filter(|it| !it.method.is_safe() && !only_reads) else {
+        return Ok(super::copies::withhold(refusal_of_copies, next.run(request).await).await.into_response());
+    };
+    let receipt = receipts::name(change, &access, &request);
     // In its own task, so that a client cannot keep a change out of the audit log by disconnecting.
-    let aborted = |error| ApiError::internal(format!("the operation was aborted: {error}")).into_response();
-    tokio::spawn(response).await.unwrap_or_else(aborted)
+    let response = tokio::spawn(async move {
+        match receipt {
+            Some(name) => receipts::run_once(access, name, request, next).await,
+            None => Ok(next.run(request).await),
+        }
+    });
+    response.await.map_err(|error| ApiError::internal(format!("the operation was aborted: {error}")))?
 }
 
-async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut Parts) -> ApiResult<Access> {
+async fn authorize(
+    admin: Shared,
+    peer: Peer,
+    route: &str,
+    policy: Policy,
+    parts: &mut Parts,
+) -> ApiResult<Access> {
     if !admin.authenticator.is_enabled() {
-        return check_admin_token(admin, peer, route.unwrap_or_default(), parts);
+        return check_admin_token(admin, peer, route, policy, parts);
     }
-    // A path without a route only learns that it is unsupported.
-    let need =
-        route.map_or(Need::Role, |route| permissions::need(&parts.method, route).unwrap_or(Need::Superuser));
     let mut caller =
         parts.extensions.remove().unwrap_or(Caller { is_superuser: false, ..Caller::UNRESTRICTED });
     // For a read-only role, that handler only compares what the role can read.
-    if parts.method.is_safe() || route == Some("/weir/v1/manifest/diff") {
+    if parts.method.is_safe() || route == "/weir/v1/manifest/diff" {
         caller.is_superuser |= admin.authenticator.is_read_only(&caller)
-            && route.is_some_and(permissions::is_for_read_only_roles);
+            && route.starts_with("/weir/")
+            && policy.shows != Shows::Content;
     } else {
         refuse_read_only(&admin, &caller)?;
     }
     let access = Access { admin, peer, caller, sees_configs: true, may_bind: true };
     if !access.caller.is_superuser
-        && let Some(permission) = permission(need, &access, parts).await?
+        && let Some(permission) = permission(policy.need, &access, parts).await?
     {
         access.require(&permission).await?;
     }
@@ -112,10 +124,7 @@ async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut P
 
 /// Refuses a route of Pulsar's API that would show a caller what required bindings hide from it. Otherwise returns its
 /// refusal in case the message is a copy.
-async fn enforce_required(access: &Access, route: &str, parts: &mut Parts) -> ApiResult<Option<PlanError>> {
-    let Some(rule) = permissions::rule(route).filter(|_| route.starts_with("/admin/")) else {
-        return Ok(None);
-    };
+async fn enforce_required(access: &Access, rule: Rule, parts: &mut Parts) -> ApiResult<Option<PlanError>> {
     let topic = topic_in_path(&access.admin, parts).await?;
     if rule == Rule::RefusedWithExemptions {
         return access.require_any_subscription(&topic).await.map(|()| None);
@@ -183,7 +192,13 @@ async fn permission(need: Need, access: &Access, parts: &mut Parts) -> ApiResult
     }))
 }
 
-fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> ApiResult<Access> {
+fn check_admin_token(
+    admin: Shared,
+    peer: Peer,
+    route: &str,
+    policy: Policy,
+    parts: &Parts,
+) -> ApiResult<Access> {
     let may_bind = !admin.authenticator.has_admin_token();
     let mut access = Access { admin, peer, caller: Caller::UNRESTRICTED, sees_configs: true, may_bind };
     let authenticator = &access.admin.authenticator;
@@ -195,7 +210,8 @@ fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> A
     let is_own_route = route.starts_with("/weir/") || route.ends_with("/entryFilters");
     let is_guarded = uses_own_credentials
         || (is_own_route && !parts.method.is_safe())
-        || permissions::is_read_with_admin_token(route, is_gateway);
+        || matches!(policy.shows, Shows::Secrets | Shows::Content)
+        || (policy.shows == Shows::Topics && is_gateway);
     // Pulsar's clients may send other tokens to Pulsar's other routes.
     if !authenticator.has_admin_token() || !(is_own_route || is_guarded) {
         return Ok(access);

@@ -30,6 +30,8 @@ pub(crate) struct ApiError {
     /// See [`Refusal::cause`].
     pub(crate) cause: Option<String>,
     pub(crate) problems: Vec<Problem>,
+    /// See [`Refusal::revision`].
+    pub(crate) revision: Option<Box<str>>,
     /// The value of `Retry-After`, in seconds.
     pub(crate) retry_after: Option<u64>,
 }
@@ -39,7 +41,8 @@ pub(crate) type ApiResult<T> = Result<T, ApiError>;
 impl ApiError {
     pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
         let code = ErrorCode::of_status(status.as_u16());
-        Self { status, code, reason: reason.into(), cause: None, problems: Vec::new(), retry_after: None }
+        let reason = reason.into();
+        Self { status, code, reason, cause: None, problems: Vec::new(), revision: None, retry_after: None }
     }
 
     /// Replaces the code that follows from the status.
@@ -116,6 +119,7 @@ impl IntoResponse for ApiError {
         refusal.code = Some(self.code);
         refusal.cause = self.cause;
         refusal.problems = self.problems;
+        refusal.revision = self.revision.map(String::from);
         response.extensions_mut().insert(refusal);
         if self.status == StatusCode::UNAUTHORIZED {
             let challenge = header::HeaderValue::from_static("Bearer realm=\"weir\"");

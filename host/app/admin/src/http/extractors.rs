@@ -43,8 +43,22 @@ impl PathNames {
 /// Path parameters, deserialized by name.
 pub(crate) struct PathParams<T>(pub(crate) T);
 
-/// Query parameters. A parse error uses the common JSON error format.
+/// Query parameters. If they are a route of `weir-model`, its fields from the path stay empty, because a handler takes those
+/// as names.
 pub(crate) struct QueryParams<T>(pub(crate) T);
+
+/// Parses the text of a query parameter as a name, such as a [`TopicName`].
+pub(crate) fn parse<T: DeserializeOwned>(parameter: &str, text: &str) -> ApiResult<T> {
+    T::deserialize(Value::from(text)).map_err(|error| ApiError::bad_request(format!("{parameter}: {error}")))
+}
+
+/// Like [`parse`], for a parameter that may be absent.
+pub(crate) fn parse_optional<T: DeserializeOwned>(
+    parameter: &str,
+    text: Option<&str>,
+) -> ApiResult<Option<T>> {
+    text.map(|text| parse(parameter, text)).transpose()
+}
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct ForceParams {

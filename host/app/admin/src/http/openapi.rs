@@ -6,8 +6,8 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use weir_model::Refusal;
+use weir_model::route::Need;
 
-use super::paths::needs_no_credentials;
 use super::signature::{Body, Content, Operation, Parameter, Signature, request_generator};
 
 /// An error response that operations share: its status, name and description, and which operations list it.
@@ -18,7 +18,7 @@ const ERRORS: &[SharedError] = &[
     ("401", "Unauthorized", "The credentials are missing or invalid.", needs_credentials),
     ("403", "Forbidden", "The caller lacks a permission.", needs_credentials),
     ("404", "NotFound", "Something that the request names does not exist.", has_parameters),
-    ("409", "Conflict", "The request conflicts with the current state.", |it| it.method != "get"),
+    ("409", "Conflict", "The request conflicts with the current state.", |it| !it.method.is_safe()),
     ("413", "TooLarge", "The body exceeds a limit.", has_body),
     ("422", "Unprocessable", "The body is well-formed but cannot be used.", has_body),
     ("503", "Unavailable", "weir, its storage or its cluster is not available.", |_| true),
@@ -35,7 +35,7 @@ pub(super) const UPLOAD_HEADERS: &[(&str, &str, &str)] = &[
 ];
 
 fn needs_credentials(operation: &Operation) -> bool {
-    !needs_no_credentials(&operation.path)
+    operation.policy.need != Need::Nothing
 }
 
 fn has_parameters(operation: &Operation) -> bool {
@@ -55,7 +55,8 @@ pub(crate) fn document(operations: &[Operation]) -> Value {
         .into_generator();
     let (mut paths, mut errors) = (json!({}), json!({}));
     for operation in operations {
-        paths[&operation.path][operation.method] = describe(operation, &mut generator);
+        paths[&operation.path][operation.method.as_str().to_lowercase()] =
+            describe(operation, &mut generator);
     }
     for (_, name, description, _) in ERRORS {
         errors[name] = json!({ "description": description });
@@ -90,8 +91,9 @@ fn describe(operation: &Operation, generator: &mut SchemaGenerator) -> Value {
         "parameters": parameters(&operation.path, &operation.signature),
         "responses": responses(operation, generator),
     });
-    if let Body::Declared { description, content, is_required } = operation.signature.body {
-        described["requestBody"] = json!({ "description": description, "required": is_required });
+    if let Body::Declared { description, content } = operation.signature.body {
+        described["requestBody"] =
+            json!({ "description": description, "required": !operation.signature.is_body_optional });
         add_content(&mut described["requestBody"], content, &mut request_generator());
     }
     if !needs_credentials(operation) {
@@ -181,11 +183,8 @@ fn tag(path: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::all_routes;
-    use crate::http::query_validation;
 
     #[test]
     fn every_operation_is_typed() {
@@ -196,7 +195,7 @@ mod tests {
             let succeeds = signature.responses.iter().any(|(status, _)| status.is_success());
             assert!(succeeds, "{method} {path} does not declare its response");
 
-            let described = &document["paths"][path][method];
+            let described = &document["paths"][path][method.as_str().to_lowercase()];
             for parameter in described["parameters"].as_array().unwrap() {
                 let schema = parameter["schema"]["oneOf"].get(0).unwrap_or(&parameter["schema"]);
                 let is_scalar = matches!(schema["type"].as_str(), Some("string" | "integer" | "boolean"));
@@ -212,12 +211,5 @@ mod tests {
                 assert!(is_free_form || !is_any, "{method} {path} uses untyped JSON");
             }
         }
-    }
-
-    #[test]
-    fn query_parameters_match_the_known_ones() {
-        let operations = all_routes().operations;
-        let declared: BTreeSet<&str> = operations.iter().flat_map(Operation::query_names).collect();
-        assert_eq!(declared, query_validation::KNOWN_PARAMS.iter().copied().collect());
     }
 }

@@ -3,91 +3,18 @@
 //! Unknown parameters are rejected. If they were ignored, a typo could turn a filtered listing into a full
 //! one, or delete the active version instead of the candidate.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use axum::extract::{MatchedPath, Query, Request, State};
-use axum::http::Method;
+use axum::extract::{Query, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 
 use super::errors::{ApiError, ApiResult};
 use super::openapi::UPLOAD_HEADERS;
-use super::signature::Operation;
+use super::signature::{Operation, Operations};
 use super::{paths, properties};
 use weir_model::{ErrorCode, MANIFEST_BYTES_HEADER};
 use weir_text::nearest;
-
-/// Every parameter that affects at least one operation. Add new parameters here.
-pub(crate) const KNOWN_PARAMS: &[&str] = &[
-    "accept",
-    "after",
-    "again",
-    "all",
-    "allow-rejects",
-    "allow-unconfirmed",
-    "applied",
-    "as",
-    "brokerId",
-    "bundle",
-    "change",
-    "checkAllowAutoCreation",
-    "class",
-    "client-version",
-    "columns",
-    "config",
-    "count",
-    "encoding",
-    "excludeConsumers",
-    "excludePublishers",
-    "expect",
-    "expect-rows",
-    "follow",
-    "for-rewind",
-    "force",
-    "format",
-    "from",
-    "getEarliestTimeInBacklog",
-    "group",
-    "ignore-quota",
-    "includeSystemTopic",
-    "initialPosition",
-    "instance",
-    "key",
-    "limit",
-    "lines",
-    "listenerName",
-    "max-age",
-    "message",
-    "messagePosition",
-    "messageTTL",
-    "mode",
-    "namespace",
-    "offset",
-    "pattern",
-    "payload",
-    "perPartition",
-    "position",
-    "preview",
-    "properties",
-    "prune",
-    "recover",
-    "required",
-    "role",
-    "running",
-    "sample",
-    "scope",
-    "search",
-    "shadow",
-    "since",
-    "strict",
-    "subscription",
-    "target",
-    "tenant",
-    "timeout",
-    "to",
-    "topic",
-    "verify",
-];
 
 /// Pulsar's flags that weir cannot honour, with the reason. Only `false` is accepted.
 const UNSUPPORTED_FLAGS: &[(&str, &str)] = &[
@@ -108,7 +35,7 @@ const NAME_PARAMS: &[&str] = &["class", "group", "scope", "subscription", "topic
 /// Percent-encoding that is not valid UTF-8 is also rejected, because lossy decoding could name a different
 /// resource.
 pub(crate) async fn validate_query(
-    State(operations): State<Arc<[Operation]>>,
+    State(operations): State<Operations>,
     request: Request,
     next: Next,
 ) -> ApiResult<Response> {
@@ -116,7 +43,7 @@ pub(crate) async fn validate_query(
     Ok(next.run(request).await)
 }
 
-fn check(operations: &[Operation], request: &Request) -> ApiResult<()> {
+fn check(operations: &Operations, request: &Request) -> ApiResult<()> {
     let query = request.uri().query().unwrap_or_default();
     if let Some(part) = query.split('&').find(|part| properties::decode(part).is_none()) {
         return Err(ApiError::bad_request(format!("{part:?} is not valid percent-encoded UTF-8")));
@@ -128,26 +55,25 @@ fn check(operations: &[Operation], request: &Request) -> ApiResult<()> {
     if is_weir_route {
         request.headers().keys().try_for_each(|name| check_header(name.as_str()))?;
     }
-    let weir_operation = matched_operation(operations, request).filter(|_| is_weir_route);
+    let operation = operations.matched(request.method(), request.extensions());
     for (name, value) in &given {
         let name = name.as_str();
         paths::check_length("the parameter name", name)?;
-        if !KNOWN_PARAMS.contains(&name)
-            && (is_weir_route || KNOWN_PARAMS.iter().any(|param| is_typo(name, param)))
-        {
-            let suggestion = nearest(name, KNOWN_PARAMS)
-                .map(|suggestion| format!("; did you mean {suggestion}?"))
-                .unwrap_or_default();
-            return Err(unknown_parameter(format!("unknown query parameter {name:?}{suggestion}")));
-        }
-        if let Some(operation) =
-            weir_operation.filter(|operation| operation.query_names().all(|it| it != name))
-        {
-            let known = operation.query_names().collect::<Vec<_>>().join(", ");
-            let known = if known.is_empty() { "none" } else { &known };
-            return Err(unknown_parameter(format!(
-                "unknown field `{name}` in the query; supported parameters: {known}"
-            )));
+        if operation.is_none_or(|operation| operation.query_names().all(|it| it != name)) {
+            let known = known_names(&operations.0);
+            if !known.contains(&name) && (is_weir_route || known.iter().any(|param| is_typo(name, param))) {
+                let suggestion = nearest(name, &known)
+                    .map(|suggestion| format!("; did you mean {suggestion}?"))
+                    .unwrap_or_default();
+                return Err(unknown_parameter(format!("unknown query parameter {name:?}{suggestion}")));
+            }
+            if let Some(operation) = operation.filter(|_| is_weir_route) {
+                let supported = operation.query_names().collect::<Vec<_>>().join(", ");
+                let supported = if supported.is_empty() { "none" } else { &supported };
+                return Err(unknown_parameter(format!(
+                    "unknown field `{name}` in the query; supported parameters: {supported}"
+                )));
+            }
         }
         if let Some((_, reason)) = UNSUPPORTED_FLAGS.iter().find(|(flag, _)| *flag == name)
             && !(value.is_empty() || value.eq_ignore_ascii_case("false"))
@@ -175,12 +101,9 @@ fn unknown_parameter(reason: String) -> ApiError {
     ApiError::bad_request(reason).with_code(ErrorCode::Unsupported)
 }
 
-fn matched_operation<'c>(operations: &'c [Operation], request: &Request) -> Option<&'c Operation> {
-    let route = request.extensions().get::<MatchedPath>()?.as_str();
-    let method = if request.method() == Method::HEAD { "get" } else { request.method().as_str() };
-    operations
-        .iter()
-        .find(|operation| operation.path == route && operation.method.eq_ignore_ascii_case(method))
+/// Returns every parameter that affects at least one operation.
+fn known_names(operations: &[Operation]) -> Vec<&str> {
+    BTreeSet::from_iter(operations.iter().flat_map(Operation::query_names)).into_iter().collect()
 }
 
 /// Returns whether `name` is so close to `expected` that it must be a typo.
@@ -206,11 +129,13 @@ mod tests {
             "subscriptionBacklogSize",
             "updateLocalTopicOnly",
         ];
+        let operations = crate::all_routes().operations;
+        let known = known_names(&operations);
         for name in IGNORED_PULSAR_PARAMS {
-            assert!(!KNOWN_PARAMS.iter().any(|param| is_typo(name, param)), "{name}");
+            assert!(!known.iter().any(|param| is_typo(name, param)), "{name}");
         }
         for (name, expected) in [("propertes", "properties"), ("Mode", "mode"), ("froce", "force")] {
-            assert!(KNOWN_PARAMS.iter().any(|param| *param == expected && is_typo(name, param)), "{name}");
+            assert!(known.iter().any(|param| *param == expected && is_typo(name, param)), "{name}");
         }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct ResponseLimits {
 impl ResponseLimits {
     pub(crate) fn new(operations: &[Operation], budget: Pool) -> Self {
         let limited =
-            operations.iter().filter(|operation| operation.method == "get" && !operation.is_listing);
+            operations.iter().filter(|operation| operation.method == Method::GET && !operation.is_listing);
         let slots = limited.map(|operation| (operation.path.clone(), Semaphore::new(MAX_HANDLERS_PER_ROUTE)));
         Self { budget, slots: slots.collect() }
     }

@@ -1,7 +1,7 @@
 //! Route builder for the admin API.
 //!
-//! Each operation is declared with its handler and a summary. The router and the OpenAPI document,
-//! `/openapi.json`, are both generated from these declarations, so they cannot diverge.
+//! weir's own routes are declared in [`weir_model::routes`], and those of Pulsar's API beside their handlers. The router, the
+//! permissions and the OpenAPI document, `/openapi.json`, are all generated from these declarations.
 
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
@@ -12,13 +12,17 @@ use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
-use axum::routing::MethodRouter;
+use axum::routing::{MethodFilter, on};
 use schemars::JsonSchema;
 use serde_json::{Map, Value};
+use weir_model::policy;
+use weir_model::route::{Policy, Route};
 
 use super::openapi;
-use super::signature::{Body, Content, HasSignature, Operation, Signature};
+use super::signature::{Body, Content, HasSignature, Operation, Operations, Serves, Signature};
 use crate::Shared;
+
+const OPENAPI_PATH: &str = "/openapi.json";
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
 
@@ -40,103 +44,32 @@ impl Handler<(), Shared> for BoxedHandler {
     }
 }
 
-/// The operations of one path, one for each HTTP method.
-pub(crate) struct PathOperations {
-    router: MethodRouter<Shared>,
-    operations: Vec<Operation>,
-}
-
-macro_rules! methods {
-    ($($function:ident $method:literal),*) => {
-        $(
-            /// Creates a route with this HTTP method, its handler and its summary.
-            pub(crate) fn $function<H: Handler<T, Shared> + HasSignature<A>, T: 'static, A>(
-                handler: H,
-                summary: &'static str,
-            ) -> PathOperations {
-                PathOperations { router: MethodRouter::new(), operations: Vec::new() }.$function(handler, summary)
-            }
+/// Returns an [`Api`] with routes that `weir-model` does not declare. Methods of `Api` can follow a handler:
+///
+/// ```text
+/// /// Summary.
+/// METHOD "/path" [policy] handler, body::<Type>("description");
+/// ```
+macro_rules! routes {
+    ($(
+        #[doc = $summary:literal]
+        $method:ident $path:literal [$($policy:tt)+] $handler:expr $(, $detail:ident $(::<$type:ty>)? ($($argument:expr)?))*;
+    )*) => {
+        $crate::http::route_builder::Api::default()$(
+            .add(stringify!($method), $path, weir_model::policy!($($policy)+), $summary, $handler)
+            $(.$detail $(::<$type>)? ($($argument)?))*
         )*
-
-        impl PathOperations {
-            $(
-                /// Adds this HTTP method with its handler and summary.
-                pub(crate) fn $function<H: Handler<T, Shared> + HasSignature<A>, T: 'static, A>(
-                    mut self,
-                    handler: H,
-                    summary: &'static str,
-                ) -> Self {
-                    self.router = self.router.$function(BoxedHandler::new(handler));
-                    let (path, signature) = (String::new(), H::signature());
-                    let call = Operation { method: $method, path, summary, signature, is_listing: false };
-                    self.operations.push(call);
-                    self
-                }
-            )*
-        }
     };
 }
 
-methods!(get "get", put "put", post "post", delete "delete");
-
-impl PathOperations {
-    fn change_last(mut self, change: impl FnOnce(&mut Operation)) -> Self {
-        change(self.operations.last_mut().expect("a route has at least one method"));
-        self
-    }
-
-    /// Removes query parameters that the last method ignores, if it shares their struct with other methods.
-    pub(crate) fn without(self, names: &[&str]) -> Self {
-        self.change_last(|last| last.signature.query.retain(|it| !names.contains(&it.name.as_str())))
-    }
-
-    /// Marks the last method as a topic listing, whose response `listing.memory` bounds.
-    pub(crate) fn listing(self) -> Self {
-        self.change_last(|last| last.is_listing = true)
-    }
-
-    /// Declares the JSON request body of the last method.
-    pub(crate) fn body<T: JsonSchema>(self, description: &'static str) -> Self {
-        self.accepts(description, Content::json::<T>(), true)
-    }
-
-    /// Like [`Self::body`], for a body that may be empty.
-    pub(crate) fn optional_body<T: JsonSchema>(self, description: &'static str) -> Self {
-        self.accepts(description, Content::json::<T>(), false)
-    }
-
-    /// Declares that the request body of the last method is a component.
-    pub(crate) fn component(self, description: &'static str) -> Self {
-        self.accepts(description, Content::Component, true)
-    }
-
-    /// Like [`Self::component`], for a body that may be empty.
-    pub(crate) fn optional_component(self, description: &'static str) -> Self {
-        self.accepts(description, Content::Component, false)
-    }
-
-    /// Declares that the request body of the last method is a file.
-    pub(crate) fn file(self, description: &'static str) -> Self {
-        self.accepts(description, Content::Bytes, true)
-    }
-
-    fn accepts(self, description: &'static str, content: Content, is_required: bool) -> Self {
-        self.change_last(|last| last.signature.body = Body::Declared { description, content, is_required })
-    }
-
-    /// Declares a 200 response of the last method, whose handler returns a plain `Response`.
-    pub(crate) fn returns(self, content: Content) -> Self {
-        self.change_last(|last| last.signature.responses.push((StatusCode::OK, content)))
-    }
-
-    /// Replaces the status of the last method's response, which is otherwise 200, or 204 without a body.
-    pub(crate) fn statuses(self, statuses: &[StatusCode]) -> Self {
-        self.change_last(|last| {
-            let (_, content) = last.signature.responses.pop().expect("the handler has a typed response");
-            last.signature.responses.extend(statuses.iter().map(|status| (*status, content)));
-        })
-    }
+/// Returns an [`Api`] with handlers of the routes of `weir-model`, listed by module. A method of `Api` can follow each.
+macro_rules! serve {
+    ($($module:ident: $($handler:ident $(.$detail:ident($($argument:expr)?))?),+;)*) => {
+        $crate::http::route_builder::Api::default()$($(.serve($module::$handler)$(.$detail($($argument)?))?)+)*
+    };
 }
+
+pub(crate) use {routes, serve};
 
 /// A router together with the descriptions of its operations.
 #[derive(Default)]
@@ -146,15 +79,77 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new() -> Self {
-        Self::default()
+    /// Adds the handler of a route of `weir-model`. The type of its first argument names the route.
+    pub(crate) fn serve<H: Handler<T, Shared> + Serves<A>, T: 'static, A>(self, handler: H) -> Self {
+        let operation = Operation::new(
+            H::Route::METHOD,
+            H::Route::PATH,
+            H::Route::POLICY,
+            H::Route::SUMMARY,
+            H::signature(),
+        );
+        self.add_boxed(operation, BoxedHandler::new(handler))
     }
 
-    pub(crate) fn route(mut self, path: &str, methods: PathOperations) -> Self {
-        self.router = self.router.route(path, methods.router);
-        self.operations
-            .extend(methods.operations.into_iter().map(|call| Operation { path: path.to_owned(), ..call }));
+    /// Adds a route for [`routes!`].
+    pub(crate) fn add<H: Handler<T, Shared> + HasSignature<A>, T: 'static, A>(
+        self,
+        method: &str,
+        path: &str,
+        policy: Policy,
+        summary: &'static str,
+        handler: H,
+    ) -> Self {
+        self.add_boxed(
+            Operation::new(method, path, policy, summary, H::signature()),
+            BoxedHandler::new(handler),
+        )
+    }
+
+    fn add_boxed(mut self, operation: Operation, handler: BoxedHandler) -> Self {
+        let method = MethodFilter::try_from(operation.method.clone()).expect("a route has a standard method");
+        self.router = self.router.route(&operation.path, on(method, handler));
+        self.operations.push(operation);
         self
+    }
+
+    fn change_last(mut self, change: impl FnOnce(&mut Operation)) -> Self {
+        change(self.operations.last_mut().expect("a route has been added"));
+        self
+    }
+
+    /// Removes a query parameter that the last route ignores, if it shares their struct with another.
+    pub(crate) fn without(self, name: &str) -> Self {
+        self.change_last(|last| last.signature.query.retain(|parameter| parameter.name != name))
+    }
+
+    /// Marks the last route as a topic listing, whose response `listing.memory` bounds.
+    pub(crate) fn listing(self) -> Self {
+        self.change_last(|last| last.is_listing = true)
+    }
+
+    /// Declares the JSON request body of the last route.
+    pub(crate) fn body<T: JsonSchema>(self, description: &'static str) -> Self {
+        let body = Body::Declared { description, content: Content::json::<T>() };
+        self.change_last(|last| last.signature.body = body)
+    }
+
+    /// Declares that the request body of the last route may be empty.
+    pub(crate) fn optional(self) -> Self {
+        self.change_last(|last| last.signature.is_body_optional = true)
+    }
+
+    /// Declares a 200 response of the last route, whose handler returns a plain `Response`.
+    pub(crate) fn returns(self, content: Content) -> Self {
+        self.change_last(|last| last.signature.responses.push((StatusCode::OK, content)))
+    }
+
+    /// Replaces the status of the last route's response, which is otherwise 200, or 204 without a body.
+    pub(crate) fn statuses(self, statuses: &[StatusCode]) -> Self {
+        self.change_last(|last| {
+            let (_, content) = last.signature.responses.pop().expect("the handler has a typed response");
+            last.signature.responses.extend(statuses.iter().map(|status| (*status, content)));
+        })
     }
 
     pub(crate) fn merge(mut self, other: Self) -> Self {
@@ -177,25 +172,20 @@ impl Api {
         self
     }
 
-    /// Returns the router with an added route for the OpenAPI document, which also describes itself.
-    pub(crate) fn with_openapi(mut self) -> Router<Shared> {
+    /// Adds a route for the OpenAPI document, which also describes itself.
+    pub(crate) fn finish(mut self) -> (Router<Shared>, Operations) {
         let responses = vec![(StatusCode::OK, Content::json::<Map<String, Value>>())];
-        self.operations.push(Operation {
-            method: "get",
-            path: OPENAPI_PATH.to_owned(),
-            summary: "Get this OpenAPI 3.1 document",
-            signature: Signature { responses, ..Signature::default() },
-            is_listing: false,
-        });
+        let signature = Signature { responses, ..Signature::default() };
+        let summary = "Get this OpenAPI 3.1 document";
+        self.operations.push(Operation::new("GET", OPENAPI_PATH, policy!(Role), summary, signature));
+        let operations = Operations(self.operations.into());
+        let described = operations.clone();
         // Building it on first use keeps startup fast.
-        let page =
-            Arc::new(LazyLock::new(move || Bytes::from(openapi::document(&self.operations).to_string())));
+        let page = Arc::new(LazyLock::new(move || Bytes::from(openapi::document(&described.0).to_string())));
         let page = move || async move { ([(header::CONTENT_TYPE, "application/json")], Bytes::clone(&page)) };
-        self.router.route(OPENAPI_PATH, axum::routing::get(page))
+        (self.router.route(OPENAPI_PATH, on(MethodFilter::GET, page)), operations)
     }
 }
-
-const OPENAPI_PATH: &str = "/openapi.json";
 
 #[cfg(test)]
 mod tests {

@@ -1,19 +1,23 @@
 //! The parameters, request body and responses of an operation.
 //!
-//! They are read from the handler's argument and return types. A route declares only what those cannot show,
-//! such as the type of a body that the handler parses itself.
+//! They are read from the handler's argument and return types, which must fit the route's declaration.
 
-use axum::http::{HeaderMap, StatusCode};
+use std::sync::Arc;
+
+use axum::extract::MatchedPath;
+use axum::http::{Extensions, HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::Value;
 use weir_broker::PolicyScope;
+use weir_model::route::{Policy, Route};
 use weir_table::TableName;
 use weir_types::{ClassName, NamespaceName, TopicName};
 
 use super::access::Access;
+use super::declared::{Answers, DeclaredBody};
 use super::errors::ApiResult;
 use super::extractors::{NoBody, PathNames, PathParams, QueryParams, RequestBody};
 use crate::Shared;
@@ -22,16 +26,42 @@ use crate::pulsar::embedded::Embedded;
 /// An API operation as described in the OpenAPI document.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
-    pub(crate) method: &'static str,
+    pub(crate) method: Method,
     /// Path template, such as `/clusters/{cluster}`.
     pub(crate) path: String,
+    pub(crate) policy: Policy,
     pub(crate) summary: &'static str,
     pub(crate) signature: Signature,
     /// Whether `listing.memory` bounds its response.
     pub(crate) is_listing: bool,
 }
 
+/// All operations of the router.
+#[derive(Clone)]
+pub(crate) struct Operations(pub(crate) Arc<[Operation]>);
+
+impl Operations {
+    /// Returns the operation that the router has chosen for a request.
+    pub(crate) fn matched(&self, method: &Method, extensions: &Extensions) -> Option<&Operation> {
+        let path = extensions.get::<MatchedPath>()?.as_str();
+        let method = if method == Method::HEAD { &Method::GET } else { method };
+        self.0.iter().find(|operation| operation.path == path && operation.method == method)
+    }
+}
+
 impl Operation {
+    pub(super) fn new(
+        method: &str,
+        path: &str,
+        policy: Policy,
+        summary: &'static str,
+        signature: Signature,
+    ) -> Self {
+        let method = method.parse().expect("a route declares a valid method");
+        let summary = summary.trim().trim_end_matches('.');
+        Self { method, path: path.to_owned(), policy, summary, signature, is_listing: false }
+    }
+
     pub(crate) fn query_names(&self) -> impl Iterator<Item = &str> {
         self.signature.query.iter().map(|parameter| parameter.name.as_str())
     }
@@ -44,6 +74,7 @@ pub(crate) struct Signature {
     pub(crate) path: Vec<Parameter>,
     pub(crate) query: Vec<Parameter>,
     pub(crate) body: Body,
+    pub(crate) is_body_optional: bool,
     /// A status appears once for each of its media types. The errors that operations share are omitted.
     pub(crate) responses: Vec<(StatusCode, Content)>,
 }
@@ -83,7 +114,6 @@ pub(crate) enum Body {
     Declared {
         description: &'static str,
         content: Content,
-        is_required: bool,
     },
 }
 
@@ -102,17 +132,24 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    pub(crate) fn json<T: JsonSchema>() -> Self {
+    pub(crate) const fn json<T: JsonSchema>() -> Self {
         Self::Json(SchemaGenerator::subschema_for::<T>)
     }
 
-    pub(crate) fn lines<T: JsonSchema>() -> Self {
+    pub(crate) const fn lines<T: JsonSchema>() -> Self {
         Self::Lines(SchemaGenerator::subschema_for::<T>)
     }
 }
 
 /// A handler whose argument and return types all implement [`Describe`].
 pub(crate) trait HasSignature<Arguments> {
+    fn signature() -> Signature;
+}
+
+/// A handler that takes the parameters of a route first, and returns its declared response.
+pub(crate) trait Serves<Arguments> {
+    type Route: Route;
+
     fn signature() -> Signature;
 }
 
@@ -127,6 +164,20 @@ macro_rules! handlers {
                 let mut signature = Signature::default();
                 $($argument::describe(&mut signature);)*
                 R::Output::describe(&mut signature);
+                signature
+            }
+        }
+
+        impl<H, R, P: Route<Body: DeclaredBody>, $($argument),*> Serves<(P, $($argument,)*)> for H
+        where
+            H: FnOnce(QueryParams<P>, $($argument),*) -> R + HasSignature<(QueryParams<P>, $($argument,)*)>,
+            R: Future<Output: Answers<P::Response>>,
+        {
+            type Route = P;
+
+            fn signature() -> Signature {
+                let mut signature = Signature { body: P::Body::BODY, ..<H as HasSignature<_>>::signature() };
+                signature.responses.extend(R::Output::CONTENT.map(|content| (StatusCode::OK, content)));
                 signature
             }
         }

@@ -9,29 +9,35 @@ use serde::{Deserialize, Serialize};
 
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{PathNames, QueryParams};
-use crate::http::route_builder::{Api, get};
+use crate::http::route_builder::{Api, routes};
 use crate::weir::status;
 use crate::{Admin, Shared};
 
 pub(crate) fn routes() -> Api {
-    let keys = get(async || Json(Vec::<String>::new()), "List dynamic configuration keys (always empty)");
-    let values = get(
-        async || Json(BTreeMap::<String, String>::new()),
-        "Get dynamic configuration values (always empty)",
-    );
-    let runtime = get(runtime, "Get the runtime configuration (only clusterName)");
-    Api::new()
-        .route("/clusters", get(clusters, "List clusters (always one)"))
-        .route("/clusters/{cluster}", get(cluster, "Get the service URLs of a cluster"))
-        .route("/brokers", get(brokers, "List brokers (always one)"))
-        .route("/brokers/{cluster}", get(cluster_brokers, "List the brokers of a cluster"))
-        .route("/brokers/leaderBroker", get(leader, "Get the leader broker"))
-        .route("/brokers/version", get(version, "Get the weir version"))
-        .route("/brokers/configuration", keys)
-        .route("/brokers/configuration/values", values)
-        .route("/brokers/configuration/runtime", runtime)
-        .route("/brokers/health", get(health, "Check broker health (same as readiness)"))
-        .route("/brokers/ready", get(health, "Check broker readiness"))
+    routes! {
+        /// List clusters (always one).
+        GET "/clusters" [Role] clusters;
+        /// Get the service URLs of a cluster.
+        GET "/clusters/{cluster}" [Superuser] cluster;
+        /// List brokers (always one).
+        GET "/brokers" [Superuser] brokers;
+        /// List the brokers of a cluster.
+        GET "/brokers/{cluster}" [Superuser] cluster_brokers;
+        /// Get the leader broker.
+        GET "/brokers/leaderBroker" [Superuser] leader;
+        /// Get the weir version.
+        GET "/brokers/version" [Role] version;
+        /// List dynamic configuration keys (always empty).
+        GET "/brokers/configuration" [Superuser] async || Json(Vec::<String>::new());
+        /// Get dynamic configuration values (always empty).
+        GET "/brokers/configuration/values" [Superuser] async || Json(BTreeMap::<String, String>::new());
+        /// Get the runtime configuration (only clusterName).
+        GET "/brokers/configuration/runtime" [Role] runtime;
+        /// Check broker health (same as readiness).
+        GET "/brokers/health" [Superuser] health;
+        /// Check broker readiness.
+        GET "/brokers/ready" [Role] health;
+    }
 }
 
 async fn clusters(admin: Shared) -> Json<Vec<String>> {

@@ -17,26 +17,32 @@ use super::lookup::{info, require_namespace};
 use super::policies::OptionalJson;
 use crate::http::errors::ApiResult;
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, get};
+use crate::http::route_builder::{Api, routes};
 use crate::weir::bindings;
 use crate::weir::change::Changed;
 
 const BODY: &str = "{\"entryFilterNames\": \"class,class\"}";
 
 pub(crate) fn topic_routes() -> Api {
-    let methods = get(get_for_topic, "Get the entry filters of a topic")
-        .post(set, "Set the entry filters of a topic")
-        .body::<EntryFilters>(BODY)
-        .delete(remove, "Remove the entry filters of a topic");
-    Api::new().route("/entryFilters", methods)
+    routes! {
+        /// Get the entry filters of a topic.
+        GET "/entryFilters" [TenantAdmin] get_for_topic;
+        /// Set the entry filters of a topic.
+        POST "/entryFilters" [TenantAdmin] set, body::<EntryFilters>(BODY);
+        /// Remove the entry filters of a topic.
+        DELETE "/entryFilters" [TenantAdmin] remove;
+    }
 }
 
 pub(crate) fn namespace_routes() -> Api {
-    let methods = get(get_for_namespace, "Get the entry filters of a namespace")
-        .post(set, "Set the entry filters of a namespace")
-        .body::<EntryFilters>(BODY)
-        .delete(remove, "Remove the entry filters of a namespace");
-    Api::new().route("/entryFilters", methods)
+    routes! {
+        /// Get the entry filters of a namespace.
+        GET "/entryFilters" [TenantAdmin] get_for_namespace;
+        /// Set the entry filters of a namespace.
+        POST "/entryFilters" [TenantAdmin] set, body::<EntryFilters>(BODY);
+        /// Remove the entry filters of a namespace.
+        DELETE "/entryFilters" [TenantAdmin] remove;
+    }
 }
 
 /// Source: Pulsar's `EntryFilters`.

@@ -19,7 +19,7 @@ use super::lookup::{info, require_namespace};
 use crate::http::announced::Announced;
 use crate::http::errors::ApiResult;
 use crate::http::extractors::{NoBody, PathNames, RequestBody, from_json};
-use crate::http::route_builder::{Api, delete, get, post};
+use crate::http::route_builder::{Api, routes};
 
 const ACTIONS: &str = "a list of actions such as [\"produce\", \"consume\"]";
 const ROLES: &str = "a list of roles";
@@ -27,45 +27,38 @@ const MODE: &str = "\"None\" or \"Prefix\"";
 const TOPIC_GRANTS: &str = "a list such as [{\"topic\": \"…\", \"role\": \"…\", \"actions\": [\"consume\"]}]";
 
 pub(crate) fn topic_routes() -> Api {
-    let role = post(grant, "Replace the actions of a role")
-        .body::<Vec<Action>>(ACTIONS)
-        .delete(revoke, "Revoke all actions of a role");
-    Api::new()
-        .route(
-            "/permissions",
-            get(show, "Get the actions of each role; a topic's include those of its namespace"),
-        )
-        .route("/permissions/{role}", role)
+    routes! {
+        /// Get the actions of each role; a topic's include those of its namespace.
+        GET "/permissions" [TenantAdmin] show;
+        /// Replace the actions of a role.
+        POST "/permissions/{role}" [TenantAdmin] grant, body::<Vec<Action>>(ACTIONS);
+        /// Revoke all actions of a role.
+        DELETE "/permissions/{role}" [TenantAdmin] revoke;
+    }
 }
 
 pub(crate) fn namespace_routes() -> Api {
-    let restrict = post(restrict, "Replace the roles that may use a subscription").body::<Vec<String>>(ROLES);
-    let mode = get(show_mode, "Get whether a subscription's name must start with its consumer's role")
-        .post(set_mode, "Set whether a subscription's name must start with its consumer's role")
-        .body::<SubscriptionAuthMode>(MODE);
-    topic_routes()
-        .route(
-            "/permissions/subscription",
-            get(show_subscriptions, "Get the roles that may use each subscription"),
-        )
-        .route("/permissions/subscription/{subscription}", restrict)
-        .route(
-            "/permissions/{subscription}/{role}",
-            delete(unlist, "Remove a role from those of a subscription"),
-        )
-        .route("/subscriptionAuthMode", mode)
+    topic_routes().merge(routes! {
+        /// Get the roles that may use each subscription.
+        GET "/permissions/subscription" [TenantAdmin] show_subscriptions;
+        /// Replace the roles that may use a subscription.
+        POST "/permissions/subscription/{subscription}" [TenantAdmin] restrict, body::<Vec<String>>(ROLES);
+        /// Remove a role from those of a subscription.
+        DELETE "/permissions/{subscription}/{role}" [TenantAdmin] unlist;
+        /// Get whether a subscription's name must start with its consumer's role.
+        GET "/subscriptionAuthMode" [TenantAdmin] show_mode;
+        /// Set whether a subscription's name must start with its consumer's role.
+        POST "/subscriptionAuthMode" [TenantAdmin] set_mode, body::<SubscriptionAuthMode>(MODE);
+    })
 }
 
 pub(crate) fn bulk_routes() -> Api {
-    Api::new()
-        .route(
-            "/namespaces/grantPermissionsOnTopics",
-            post(grant_many, "Grant actions on topics").body::<Vec<TopicGrant>>(TOPIC_GRANTS),
-        )
-        .route(
-            "/namespaces/revokePermissionsOnTopics",
-            post(revoke_many, "Revoke roles on topics").body::<Vec<TopicGrant>>(TOPIC_GRANTS),
-        )
+    routes! {
+        /// Grant actions on topics.
+        POST "/namespaces/grantPermissionsOnTopics" [OwnTenants] grant_many, body::<Vec<TopicGrant>>(TOPIC_GRANTS);
+        /// Revoke roles on topics.
+        POST "/namespaces/revokePermissionsOnTopics" [OwnTenants] revoke_many, body::<Vec<TopicGrant>>(TOPIC_GRANTS);
+    }
 }
 
 /// Source: Pulsar's `SubscriptionAuthMode`.

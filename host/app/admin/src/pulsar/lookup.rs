@@ -14,7 +14,7 @@ use crate::Admin;
 use crate::http::errors::{ApiError, ApiResult};
 
 pub(crate) fn require_namespace(admin: &Admin, namespace: &NamespaceName) -> ApiResult<()> {
-    match admin.backend().lacks_namespace(namespace) {
+    match admin.backend().embedded().is_some_and(|broker| !broker.has_namespace(namespace)) {
         true => Err(ApiError::missing_namespace("Namespace does not exist")),
         false => Ok(()),
     }

@@ -18,53 +18,42 @@ use super::embedded::Embedded;
 use super::lookup::{combine_results, topics};
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{PathNames, PathParams, QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, get, post, put};
+use crate::http::route_builder::{Api, routes};
 use crate::http::signature::Content;
 
 pub(crate) fn routes() -> Api {
-    let since = get(published_since, "Get the ID of the first message published at or after a timestamp");
-    let entry = get(get_entry, "Get a message by ID: the payload in the body and the metadata in headers")
-        .returns(Content::Bytes);
-    let examine = get(examine, "Get the nth stored message, counted from the earliest or the latest")
-        .returns(Content::Bytes);
-    let size = put(backlog_size, "Get the number of bytes stored from a message ID onwards");
-    let expire = post(
-        expire,
-        "Expire the messages of all subscriptions that are older than the given number of seconds",
-    );
-    Api::new()
-        .route("/lastMessageId", get(last, "Get the ID of the last message"))
-        .route("/messageid/{timestamp}", since)
-        .route("/ledger/{ledger}/entry/{entry}", entry)
-        .route("/examinemessage", examine)
-        .route("/backlogSize", size.body::<MessageIdRequest>("a message ID"))
-        .nest("/subscription/{subscription}", cursor_routes())
-        .route("/all_subscription/expireMessages/{seconds}", expire)
+    let routes = routes! {
+        /// Get the ID of the last message.
+        GET "/lastMessageId" [Consume] last;
+        /// Get the ID of the first message published at or after a timestamp.
+        GET "/messageid/{timestamp}" [Consume] published_since;
+        /// Get a message by ID: the payload in the body and the metadata in headers.
+        GET "/ledger/{ledger}/entry/{entry}" [Consume, shows Content, required Refused] get_entry, returns(Content::Bytes);
+        /// Get the nth stored message, counted from the earliest or the latest.
+        GET "/examinemessage" [Consume, shows Content, required Refused] examine, returns(Content::Bytes);
+        /// Get the number of bytes stored from a message ID onwards.
+        PUT "/backlogSize" [Consume] backlog_size, body::<MessageIdRequest>("a message ID");
+        /// Expire the messages of all subscriptions that are older than the given number of seconds.
+        POST "/all_subscription/expireMessages/{seconds}" [TenantAdmin] expire;
+    };
+    routes.nest("/subscription/{subscription}", cursor_routes())
 }
 
 fn cursor_routes() -> Api {
-    let peek =
-        get(peek, "Peek at the nth unacknowledged message of a subscription without moving its cursor")
-            .returns(Content::Bytes);
-    let reset = post(reset, "Reset a subscription to a message ID");
-    let reset_to_time =
-        post(reset_to_time, "Reset a subscription to a publish time, in milliseconds since the Unix epoch");
-    let skip = post(
-        skip,
-        "Skip the next entries of a subscription, including delivered ones; a batch counts as one entry",
-    );
-    let expire =
-        post(expire, "Expire the messages of a subscription that are older than the given number of seconds");
-    Api::new()
-        .route("/position/{number}", peek)
-        .route(
-            "/resetcursor",
-            reset.body::<MessageIdRequest>("a message ID, and whether that message is excluded"),
-        )
-        .route("/resetcursor/{timestamp}", reset_to_time)
-        .route("/skip_all", post(skip_all, "Clear the backlog of a subscription"))
-        .route("/skip/{number}", skip)
-        .route("/expireMessages/{seconds}", expire)
+    routes! {
+        /// Peek at the nth unacknowledged message of a subscription without moving its cursor.
+        GET "/position/{number}" [Consume, shows Content, required Refused] peek, returns(Content::Bytes);
+        /// Reset a subscription to a message ID.
+        POST "/resetcursor" [Consume] reset, body::<MessageIdRequest>("a message ID, and whether that message is excluded");
+        /// Reset a subscription to a publish time, in milliseconds since the Unix epoch.
+        POST "/resetcursor/{timestamp}" [Consume] reset_to_time;
+        /// Clear the backlog of a subscription.
+        POST "/skip_all" [Consume] skip_all;
+        /// Skip the next entries of a subscription, including delivered ones; a batch counts as one entry.
+        POST "/skip/{number}" [Consume] skip;
+        /// Expire the messages of a subscription that are older than the given number of seconds.
+        POST "/expireMessages/{seconds}" [Consume] expire;
+    }
 }
 
 /// Source: Pulsar's `MessageIdImpl` and `ResetCursorData`.

@@ -17,36 +17,30 @@ use super::embedded::Embedded;
 use super::lookup::{PartitionedMetadata, info, partition_names, partitioned_metadata, require_namespace};
 use crate::http::errors::ApiResult;
 use crate::http::extractors::PathNames;
-use crate::http::route_builder::{Api, get, post};
+use crate::http::route_builder::{Api, routes};
 
 pub(crate) fn namespace_routes() -> Api {
-    Api::new()
-        .route("/clearBacklog", post(clear_all, "Clear the backlog of all subscriptions in a namespace"))
-        .route(
-            "/clearBacklog/{subscription}",
-            post(clear, "Clear the backlog of the named subscription on all topics of a namespace"),
-        )
-        .route(
-            "/unsubscribe/{subscription}",
-            post(
-                unsubscribe,
-                "Delete the named subscription from all topics of a namespace; it must have no consumers",
-            ),
-        )
-        .route("/bundles", get(bundles, "Get the bundles of a namespace (always one)"))
-        .route("/replication", get(clusters, "Get the replication clusters of a namespace"))
+    routes! {
+        /// Clear the backlog of all subscriptions in a namespace.
+        POST "/clearBacklog" [TenantAdmin] clear_all;
+        /// Clear the backlog of the named subscription on all topics of a namespace.
+        POST "/clearBacklog/{subscription}" [TenantAdmin] clear;
+        /// Delete the named subscription from all topics of a namespace; it must have no consumers.
+        POST "/unsubscribe/{subscription}" [TenantAdmin] unsubscribe;
+        /// Get the bundles of a namespace (always one).
+        GET "/bundles" [List] bundles;
+        /// Get the replication clusters of a namespace.
+        GET "/replication" [TenantAdmin] clusters;
+    }
 }
 
 pub(crate) fn topic_routes() -> Api {
-    Api::new()
-        .route(
-            "/createMissedPartitions",
-            post(missed_partitions, "Create missing partitions (no effect: all partitions always exist)"),
-        )
-        .route(
-            "/partitioned-internalStats",
-            get(partitioned_internal_stats, "Get the internal stats (ledgers and cursors) of each partition"),
-        )
+    routes! {
+        /// Create missing partitions (no effect: all partitions always exist).
+        POST "/createMissedPartitions" [TenantAdmin] missed_partitions;
+        /// Get the internal stats (ledgers and cursors) of each partition.
+        GET "/partitioned-internalStats" [Lookup] partitioned_internal_stats;
+    }
 }
 
 /// Returns the persistent topics of a namespace, with each partition as a separate topic.

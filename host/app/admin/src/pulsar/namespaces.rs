@@ -17,42 +17,45 @@ use super::{entry_filters, grants, namespace_operations, offload, policies, rete
 use crate::blocking::blocking;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, get, put};
+use crate::http::route_builder::{Api, routes};
 use crate::weir::topic_lists;
 
 const TENANT_BODY: &str = "{\"adminRoles\": [\"…\"], \"allowedClusters\": [\"…\"]}";
 
 pub(crate) fn routes() -> Api {
-    let tenant = get(tenant, "Get a tenant")
-        .put(create_tenant, "Create a tenant")
-        .optional_body::<TenantInfo>(TENANT_BODY)
-        .post(update_tenant, "Replace the admin roles of a tenant (only the local cluster is valid)")
-        .optional_body::<TenantInfo>(TENANT_BODY)
-        .delete(delete_tenant, "Delete a tenant that has no namespaces, classes, tables or bindings");
-    let namespace = get(show_policies, "Get the supported policies of a namespace")
-        .put(create_namespace, "Create a namespace")
-        .optional_body::<Policies>("namespace policies (optional)")
-        .delete(delete_namespace, "Delete a namespace that has no topics");
-    let topics =
-        get(topic_lists::of_namespace, "List the topics of a namespace as a pattern consumer sees them")
-            .listing();
-    let below_namespace = Api::new()
-        .route("/topics", topics)
-        .route("/unload", put(unload, "Unload the topics of a namespace; their clients reconnect"))
-        .merge(namespace_operations::namespace_routes())
+    let top = routes! {
+        /// List tenants.
+        GET "/tenants" [Superuser] tenants;
+        /// Get a tenant.
+        GET "/tenants/{tenant}" [TenantAdmin] tenant;
+        /// Create a tenant.
+        PUT "/tenants/{tenant}" [Superuser] create_tenant, body::<TenantInfo>(TENANT_BODY), optional();
+        /// Replace the admin roles of a tenant (only the local cluster is valid).
+        POST "/tenants/{tenant}" [Superuser] update_tenant, body::<TenantInfo>(TENANT_BODY), optional();
+        /// Delete a tenant that has no namespaces, classes, tables or bindings.
+        DELETE "/tenants/{tenant}" [Superuser] delete_tenant;
+        /// List the namespaces of a tenant.
+        GET "/namespaces/{tenant}" [TenantAdmin] namespaces;
+        /// Get the supported policies of a namespace.
+        GET "/namespaces/{tenant}/{namespace}" [TenantAdmin] show_policies;
+        /// Create a namespace.
+        PUT "/namespaces/{tenant}/{namespace}" [TenantAdmin] create_namespace,
+            body::<Policies>("namespace policies"), optional();
+        /// Delete a namespace that has no topics.
+        DELETE "/namespaces/{tenant}/{namespace}" [TenantAdmin] delete_namespace;
+        /// List the topics of a namespace as a pattern consumer sees them.
+        GET "/namespaces/{tenant}/{namespace}/topics" [List] topic_lists::of_namespace, listing();
+        /// Unload the topics of a namespace; their clients reconnect.
+        PUT "/namespaces/{tenant}/{namespace}/unload" [Superuser] unload;
+    };
+    let below_namespace = namespace_operations::namespace_routes()
         .merge(grants::namespace_routes())
         .merge(offload::namespace_routes())
         .merge(entry_filters::namespace_routes())
         .merge(schemas::namespace_routes())
         .merge(policies::namespace_routes())
         .merge(retention::namespace_routes());
-    Api::new()
-        .merge(grants::bulk_routes())
-        .route("/tenants", get(tenants, "List tenants"))
-        .route("/tenants/{tenant}", tenant)
-        .route("/namespaces/{tenant}", get(namespaces, "List the namespaces of a tenant"))
-        .route("/namespaces/{tenant}/{namespace}", namespace)
-        .nest("/namespaces/{tenant}/{namespace}", below_namespace)
+    top.merge(grants::bulk_routes()).nest("/namespaces/{tenant}/{namespace}", below_namespace)
 }
 
 async fn tenants(admin: Embedded) -> Json<Vec<String>> {

@@ -19,7 +19,7 @@ use super::messages::PulsarMessageId;
 use super::policies::{AppliedParams, OptionalJson};
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, delete, get};
+use crate::http::route_builder::{Api, routes};
 
 /// Pulsar's offload driver names.
 const DRIVERS: [&str; 6] = ["S3", "aws-s3", "google-cloud-storage", "filesystem", "azureblob", "aliyun-oss"];
@@ -41,39 +41,43 @@ fn bucket(to: &str) -> Option<&str> {
 }
 
 pub(crate) fn topic_routes() -> Api {
-    let offload = get(status, "Get the status of the latest offload")
-        .put(trigger, "Offload the ledgers before a message ID")
-        .body::<MessageId>("a message ID");
-    let policies = get(topic_policy, "Get the offload policies of a topic")
-        .post(set_policy, "Set the offload policies of a topic")
-        .body::<OffloadPolicies>("Pulsar's OffloadPolicies")
-        .delete(remove_policy, "Remove the offload policies of a topic");
-    Api::new().route("/offload", offload).route("/offloadPolicies", policies)
+    routes! {
+        /// Get the status of the latest offload.
+        GET "/offload" [TenantAdmin] status;
+        /// Offload the ledgers before a message ID.
+        PUT "/offload" [TenantAdmin] trigger, body::<MessageId>("a message ID");
+        /// Get the offload policies of a topic.
+        GET "/offloadPolicies" [TenantAdmin] topic_policy;
+        /// Set the offload policies of a topic.
+        POST "/offloadPolicies" [TenantAdmin] set_policy, body::<OffloadPolicies>("Pulsar's OffloadPolicies");
+        /// Remove the offload policies of a topic.
+        DELETE "/offloadPolicies" [TenantAdmin] remove_policy;
+    }
 }
 
 pub(crate) fn namespace_routes() -> Api {
-    let threshold = get(threshold, "Get the offload size threshold, in bytes")
-        .put(set_threshold, "Set the offload size threshold")
-        .body::<i64>("a number of bytes");
-    let seconds = get(threshold_seconds, "Get the offload age threshold, in seconds")
-        .put(set_threshold_seconds, "Set the offload age threshold")
-        .body::<i64>("a number of seconds");
-    let lag = get(
-        deletion_lag,
-        "Get the offload deletion lag (how long an offloaded ledger stays on disk), in milliseconds",
-    )
-    .put(set_deletion_lag, "Set the offload deletion lag")
-    .body::<i64>("a number of milliseconds")
-    .delete(clear_deletion_lag, "Remove the offload deletion lag");
-    let policies = get(policy, "Get the offload policies of a namespace")
-        .post(set_policy, "Set the offload policies of a namespace")
-        .body::<OffloadPolicies>("Pulsar's OffloadPolicies");
-    Api::new()
-        .route("/offloadThreshold", threshold)
-        .route("/offloadThresholdInSeconds", seconds)
-        .route("/offloadDeletionLagMs", lag)
-        .route("/offloadPolicies", policies)
-        .route("/removeOffloadPolicies", delete(remove_policy, "Remove the offload policies of a namespace"))
+    routes! {
+        /// Get the offload size threshold, in bytes.
+        GET "/offloadThreshold" [TenantAdmin] threshold;
+        /// Set the offload size threshold.
+        PUT "/offloadThreshold" [TenantAdmin] set_threshold, body::<i64>("a number of bytes");
+        /// Get the offload age threshold, in seconds.
+        GET "/offloadThresholdInSeconds" [TenantAdmin] threshold_seconds;
+        /// Set the offload age threshold.
+        PUT "/offloadThresholdInSeconds" [TenantAdmin] set_threshold_seconds, body::<i64>("a number of seconds");
+        /// Get the offload deletion lag (how long an offloaded ledger stays on disk), in milliseconds.
+        GET "/offloadDeletionLagMs" [TenantAdmin] deletion_lag;
+        /// Set the offload deletion lag.
+        PUT "/offloadDeletionLagMs" [TenantAdmin] set_deletion_lag, body::<i64>("a number of milliseconds");
+        /// Remove the offload deletion lag.
+        DELETE "/offloadDeletionLagMs" [TenantAdmin] clear_deletion_lag;
+        /// Get the offload policies of a namespace.
+        GET "/offloadPolicies" [TenantAdmin] policy;
+        /// Set the offload policies of a namespace.
+        POST "/offloadPolicies" [TenantAdmin] set_policy, body::<OffloadPolicies>("Pulsar's OffloadPolicies");
+        /// Remove the offload policies of a namespace.
+        DELETE "/removeOffloadPolicies" [TenantAdmin] remove_policy;
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]

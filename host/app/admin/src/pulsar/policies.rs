@@ -14,32 +14,43 @@ use weir_types::TopicName;
 use super::embedded::Embedded;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, get};
+use crate::http::route_builder::{Api, routes};
 use crate::http::signature::{Describe, Signature};
 
 const DEDUPLICATION_BODY: &str = "true or false";
 
 pub(crate) fn topic_routes() -> Api {
-    let deduplication = get(topic_deduplication, "Get the deduplication policy of a topic")
-        .post(set_deduplication, "Enable or disable deduplication for a topic")
-        .body::<bool>(DEDUPLICATION_BODY)
-        .delete(remove_deduplication, "Remove the deduplication policy of a topic");
-    let ttl = get(topic_ttl, "Get the message TTL of a topic, in seconds")
-        .post(set_topic_ttl, "Set the message TTL of a topic")
-        .delete(remove_ttl, "Remove the message TTL of a topic");
-    Api::new().route("/deduplicationEnabled", deduplication).route("/messageTTL", ttl)
+    routes! {
+        /// Get the deduplication policy of a topic.
+        GET "/deduplicationEnabled" [TenantAdmin] topic_deduplication;
+        /// Enable or disable deduplication for a topic.
+        POST "/deduplicationEnabled" [TenantAdmin] set_deduplication, body::<bool>(DEDUPLICATION_BODY);
+        /// Remove the deduplication policy of a topic.
+        DELETE "/deduplicationEnabled" [TenantAdmin] remove_deduplication;
+        /// Get the message TTL of a topic, in seconds.
+        GET "/messageTTL" [TenantAdmin] topic_ttl;
+        /// Set the message TTL of a topic.
+        POST "/messageTTL" [TenantAdmin] set_topic_ttl;
+        /// Remove the message TTL of a topic.
+        DELETE "/messageTTL" [TenantAdmin] remove_ttl;
+    }
 }
 
 pub(crate) fn namespace_routes() -> Api {
-    let deduplication = get(namespace_deduplication, "Get the deduplication policy of a namespace")
-        .post(set_deduplication, "Enable or disable deduplication for a namespace")
-        .body::<bool>(DEDUPLICATION_BODY)
-        .delete(remove_deduplication, "Remove the deduplication policy of a namespace");
-    let ttl = get(namespace_ttl, "Get the message TTL of a namespace, in seconds")
-        .post(set_namespace_ttl, "Set the message TTL of a namespace")
-        .body::<u32>("a number of seconds")
-        .delete(remove_ttl, "Remove the message TTL of a namespace");
-    Api::new().route("/deduplication", deduplication).route("/messageTTL", ttl)
+    routes! {
+        /// Get the deduplication policy of a namespace.
+        GET "/deduplication" [TenantAdmin] namespace_deduplication;
+        /// Enable or disable deduplication for a namespace.
+        POST "/deduplication" [TenantAdmin] set_deduplication, body::<bool>(DEDUPLICATION_BODY);
+        /// Remove the deduplication policy of a namespace.
+        DELETE "/deduplication" [TenantAdmin] remove_deduplication;
+        /// Get the message TTL of a namespace, in seconds.
+        GET "/messageTTL" [TenantAdmin] namespace_ttl;
+        /// Set the message TTL of a namespace.
+        POST "/messageTTL" [TenantAdmin] set_namespace_ttl, body::<u32>("a number of seconds");
+        /// Remove the message TTL of a namespace.
+        DELETE "/messageTTL" [TenantAdmin] remove_ttl;
+    }
 }
 
 /// The `applied` parameter, which requests the effective policy merged from all levels instead of one level's

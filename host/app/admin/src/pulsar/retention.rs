@@ -13,29 +13,34 @@ use super::lookup::topics;
 use super::policies::{AppliedParams, OptionalJson, change};
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, delete, get, post};
+use crate::http::route_builder::{Api, routes};
 
 const BODY: &str = "{\"retentionTimeInMinutes\": 60, \"retentionSizeInMB\": -1}";
 
 pub(crate) fn topic_routes() -> Api {
-    let policy = get(get_for_topic, "Get the retention policy of a topic (-1 means unlimited)")
-        .post(set, "Set the retention policy of a topic")
-        .body::<RetentionPolicies>(BODY)
-        .delete(remove, "Remove the retention policy of a topic");
-    let trim = post(trim, "Delete the fully acknowledged ledgers that retention does not keep")
-        .statuses(&[StatusCode::OK]);
-    Api::new()
-        .route("/retention", policy)
-        .route("/trim", trim)
-        .route("/truncate", delete(truncate, "Acknowledge all messages on all subscriptions and delete them"))
+    routes! {
+        /// Get the retention policy of a topic (-1 means unlimited).
+        GET "/retention" [TenantAdmin] get_for_topic;
+        /// Set the retention policy of a topic.
+        POST "/retention" [TenantAdmin] set, body::<RetentionPolicies>(BODY);
+        /// Remove the retention policy of a topic.
+        DELETE "/retention" [TenantAdmin] remove;
+        /// Delete the fully acknowledged ledgers that retention does not keep.
+        POST "/trim" [TenantAdmin] trim, statuses(&[StatusCode::OK]);
+        /// Acknowledge all messages on all subscriptions and delete them.
+        DELETE "/truncate" [TenantAdmin] truncate;
+    }
 }
 
 pub(crate) fn namespace_routes() -> Api {
-    let policy = get(get_for_namespace, "Get the retention policy of a namespace (-1 means unlimited)")
-        .post(set, "Set the retention policy of a namespace")
-        .body::<RetentionPolicies>(BODY)
-        .delete(remove, "Remove the retention policy of a namespace");
-    Api::new().route("/retention", policy)
+    routes! {
+        /// Get the retention policy of a namespace (-1 means unlimited).
+        GET "/retention" [TenantAdmin] get_for_namespace;
+        /// Set the retention policy of a namespace.
+        POST "/retention" [TenantAdmin] set, body::<RetentionPolicies>(BODY);
+        /// Remove the retention policy of a namespace.
+        DELETE "/retention" [TenantAdmin] remove;
+    }
 }
 
 /// Source: Pulsar's `RetentionPolicies`.

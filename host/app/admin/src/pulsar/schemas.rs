@@ -17,36 +17,39 @@ use super::embedded::Embedded;
 use super::policies::change;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{ForceParams, PathParams, QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, get, post};
+use crate::http::route_builder::{Api, routes};
 
 /// Returns the routes under `/admin/v2/schemas`.
 pub(crate) fn routes() -> Api {
     const SCHEMA: &str = "{\"type\": \"JSON\", \"schema\": \"…\", \"properties\": {}}";
-    let schema = get(latest, "Get the latest schema of a topic")
-        .post(add, "Add a schema if it is compatible")
-        .body::<SchemaRequest>(SCHEMA)
-        .delete(delete, "Delete the schemas of a topic");
-    let by_version = get(version, "Get one schema version of a topic");
-    let compatibility =
-        post(compatibility, "Test whether a schema is compatible with the schemas of a topic")
-            .statuses(&[StatusCode::ACCEPTED])
-            .body::<SchemaRequest>(SCHEMA);
-    let version = post(version_of, "Get the version number of a schema").body::<SchemaRequest>(SCHEMA);
-    Api::new()
-        .route("/{tenant}/{namespace}/{topic}/schema", schema)
-        .route("/{tenant}/{namespace}/{topic}/schema/{version}", by_version)
-        .route("/{tenant}/{namespace}/{topic}/schemas", get(all, "List the schemas of a topic"))
-        .route("/{tenant}/{namespace}/{topic}/compatibility", compatibility)
-        .route("/{tenant}/{namespace}/{topic}/version", version)
-        // Schemas belong to the topic name, regardless of its domain.
-        .map(|routes| routes.layer(Extension(Domain::Persistent)))
+    let routes = routes! {
+        /// Get the latest schema of a topic.
+        GET "/schema" [Lookup] latest;
+        /// Add a schema if it is compatible.
+        POST "/schema" [Produce] add, body::<SchemaRequest>(SCHEMA);
+        /// Delete the schemas of a topic.
+        DELETE "/schema" [TenantAdmin] delete;
+        /// Get one schema version of a topic.
+        GET "/schema/{version}" [Lookup] version;
+        /// List the schemas of a topic.
+        GET "/schemas" [Lookup] all;
+        /// Test whether a schema is compatible with the schemas of a topic.
+        POST "/compatibility" [Lookup] compatibility, body::<SchemaRequest>(SCHEMA), statuses(&[StatusCode::ACCEPTED]);
+        /// Get the version number of a schema.
+        POST "/version" [Lookup] version_of, body::<SchemaRequest>(SCHEMA);
+    };
+    // Schemas belong to the topic name, regardless of its domain.
+    routes.map(|routes| routes.layer(Extension(Domain::Persistent)))
 }
 
 pub(crate) fn namespace_routes() -> Api {
-    let strategy = get(strategy, "Get the schema compatibility strategy of a namespace")
-        .put(set_strategy, "Set the schema compatibility strategy of a namespace")
-        .body::<StrategySetting>("a strategy, or \"UNDEFINED\" to unset it");
-    Api::new().route("/schemaCompatibilityStrategy", strategy)
+    routes! {
+        /// Get the schema compatibility strategy of a namespace.
+        GET "/schemaCompatibilityStrategy" [TenantAdmin] strategy;
+        /// Set the schema compatibility strategy of a namespace.
+        PUT "/schemaCompatibilityStrategy" [TenantAdmin] set_strategy,
+            body::<StrategySetting>("a strategy, or \"UNDEFINED\" to unset it");
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -19,23 +19,27 @@ use crate::http::access::Access;
 use crate::http::announced::Announced;
 use crate::http::errors::ApiResult;
 use crate::http::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, get, post, put};
+use crate::http::route_builder::{Api, routes};
 use crate::weir::audit;
 
 pub(crate) fn routes() -> Api {
-    let one = put(create, "Create a subscription")
-        .optional_body::<CreateRequest>("the start position: a message ID or \"earliest\"")
-        .delete(delete, "Delete a subscription");
-    let analyze = post(analyze, "Analyze how the filters of a subscription would treat its backlog")
-        .optional_body::<StartPosition>("the message ID to start from (optional)");
-    let properties = get(show_properties, "Get the properties of a subscription")
-        .put(set_properties, "Replace the properties of a subscription, which filters can read")
-        .body::<BTreeMap<String, String>>("a map of properties");
-    Api::new()
-        .route("/subscription/{subscription}/properties", properties)
-        .route("/subscriptions", get(list, "List the subscriptions of a topic"))
-        .route("/subscription/{subscription}", one)
-        .route("/subscription/{subscription}/analyzeBacklog", analyze)
+    routes! {
+        /// List the subscriptions of a topic.
+        GET "/subscriptions" [Consume] list;
+        /// Create a subscription.
+        PUT "/subscription/{subscription}" [Consume] create,
+            body::<CreateRequest>("the start position: a message ID or \"earliest\""), optional();
+        /// Delete a subscription.
+        DELETE "/subscription/{subscription}" [Consume] delete;
+        /// Analyze how the filters of a subscription would treat its backlog.
+        POST "/subscription/{subscription}/analyzeBacklog" [Consume, required RefusedWithExemptions] analyze,
+            body::<StartPosition>("the message ID to start from"), optional();
+        /// Get the properties of a subscription.
+        GET "/subscription/{subscription}/properties" [Consume] show_properties;
+        /// Replace the properties of a subscription, which filters can read.
+        PUT "/subscription/{subscription}/properties" [Consume] set_properties,
+            body::<BTreeMap<String, String>>("a map of properties");
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -14,17 +14,17 @@ use super::embedded::Embedded;
 use super::lookup::{PartitionedMetadata, info, partitioned_metadata};
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
-use crate::http::route_builder::{Api, get};
+use crate::http::route_builder::{Api, routes};
 
 pub(crate) fn routes() -> Api {
-    let stats = get(stats, "Get the stats of a topic or partition").without(&["perPartition"]);
-    let partitioned_stats = get(partitioned_stats, "Get the stats of a partitioned topic");
-    let internal_stats =
-        get(internal_stats, "Get the internal stats (ledgers and cursors) of a topic or partition");
-    Api::new()
-        .route("/stats", stats)
-        .route("/internalStats", internal_stats)
-        .route("/partitioned-stats", partitioned_stats)
+    routes! {
+        /// Get the stats of a topic or partition.
+        GET "/stats" [Lookup] stats, without("perPartition");
+        /// Get the internal stats (ledgers and cursors) of a topic or partition.
+        GET "/internalStats" [Lookup] internal_stats;
+        /// Get the stats of a partitioned topic.
+        GET "/partitioned-stats" [Lookup] partitioned_stats;
+    }
 }
 
 /// Parameters that include or exclude parts of the stats. Pulsar's other parameters only enable extra

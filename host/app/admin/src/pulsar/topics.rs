@@ -22,35 +22,42 @@ use super::{
 use crate::Admin;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, get, put};
+use crate::http::route_builder::{Api, routes};
 use crate::weir::topic_lists;
 
 /// Returns the routes under `/admin/v2/{domain}`.
 pub(crate) fn routes(domain: Domain) -> Api {
     const PROPERTIES: &str = "a map of properties: {\"env\": \"prod\"}";
-    let one = get(
-        partitioned,
-        "List the partitioned topics of a namespace (the topic segment must be `partitioned`)",
-    )
-    .put(create, "Create a non-partitioned topic")
-    .optional_body::<BTreeMap<String, String>>(PROPERTIES)
-    .delete(delete, "Delete a non-partitioned topic");
-    let partitions = get(partitions, "Get the partition count of a topic")
-        .put(create_partitioned, "Create a partitioned topic")
-        .body::<PartitionsRequest>("a number, or {\"partitions\": 3, \"properties\": {…}}")
-        .post(update_partitions, "Increase the partition count of a topic")
-        .body::<u32>("a number")
-        .delete(delete_partitioned, "Delete a partitioned topic");
-    let properties = get(show_properties, "Get the properties of a topic")
-        .put(update_properties, "Add or update properties of a topic")
-        .body::<BTreeMap<String, String>>(PROPERTIES)
-        .delete(remove_property, "Remove a property of a topic");
-    let topics = get(topic_lists::of_domain, "List the topics visible to a client with the given properties")
-        .listing();
-    let below_topic = Api::new()
-        .route("/partitions", partitions)
-        .route("/properties", properties)
-        .route("/unload", put(unload, "Unload a topic; its clients reconnect"))
+    let top = routes! {
+        /// List the topics visible to a client with the given properties.
+        GET "/{tenant}/{namespace}" [List] topic_lists::of_domain, listing();
+        /// List the partitioned topics of a namespace (the topic segment must be `partitioned`).
+        GET "/{tenant}/{namespace}/{topic}" [TenantAdmin] partitioned;
+        /// Create a non-partitioned topic.
+        PUT "/{tenant}/{namespace}/{topic}" [TenantAdmin] create, body::<BTreeMap<String, String>>(PROPERTIES), optional();
+        /// Delete a non-partitioned topic.
+        DELETE "/{tenant}/{namespace}/{topic}" [TenantAdmin] delete;
+    };
+    let below_topic = routes! {
+        /// Get the partition count of a topic.
+        GET "/partitions" [Lookup] partitions;
+        /// Create a partitioned topic.
+        PUT "/partitions" [TenantAdmin] create_partitioned,
+            body::<PartitionsRequest>("a number, or {\"partitions\": 3, \"properties\": {…}}");
+        /// Increase the partition count of a topic.
+        POST "/partitions" [TenantAdmin] update_partitions, body::<u32>("a number");
+        /// Delete a partitioned topic.
+        DELETE "/partitions" [TenantAdmin] delete_partitioned;
+        /// Get the properties of a topic.
+        GET "/properties" [Lookup] show_properties;
+        /// Add or update properties of a topic.
+        PUT "/properties" [TenantAdmin] update_properties, body::<BTreeMap<String, String>>(PROPERTIES);
+        /// Remove a property of a topic.
+        DELETE "/properties" [TenantAdmin] remove_property;
+        /// Unload a topic; its clients reconnect.
+        PUT "/unload" [TenantAdmin] unload;
+    };
+    let below_topic = below_topic
         .merge(topic_stats::routes())
         .merge(subscriptions::routes())
         .merge(grants::topic_routes())
@@ -60,17 +67,15 @@ pub(crate) fn routes(domain: Domain) -> Api {
         .merge(entry_filters::topic_routes())
         .merge(policies::topic_routes())
         .merge(retention::topic_routes());
-    Api::new()
-        .route("/{tenant}/{namespace}", topics)
-        .route("/{tenant}/{namespace}/{topic}", one)
-        .nest("/{tenant}/{namespace}/{topic}", below_topic)
-        .map(|routes| routes.layer(Extension(domain)))
+    top.nest("/{tenant}/{namespace}/{topic}", below_topic).map(|routes| routes.layer(Extension(domain)))
 }
 
 /// Returns the routes under `/lookup/v2`.
 pub(crate) fn lookup_routes() -> Api {
-    let lookup = get(lookup, "Look up the broker that serves a topic");
-    Api::new().route("/topic/{domain}/{tenant}/{namespace}/{topic}", lookup)
+    routes! {
+        /// Look up the broker that serves a topic.
+        GET "/topic/{domain}/{tenant}/{namespace}/{topic}" [Lookup] lookup;
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -7,16 +7,14 @@ use std::time::{Duration, SystemTime};
 use axum::Json;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use weir_model::AuditRecord;
+use weir_model::routes::ListAuditRecords;
 use weir_types::TopicName;
 use weir_types::access::Permission;
 
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::QueryParams;
-use crate::http::route_builder::{Api, get};
 
 const DEFAULT_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -25,28 +23,11 @@ const DEFAULT_LIMIT: usize = 100;
 /// Maximum number of records in one response.
 const MAX_LIMIT: usize = 10_000;
 
-pub(crate) fn routes() -> Api {
-    let list = get(list, "List changes to extensions, bindings, configurations and grants, oldest first");
-    Api::new().route("/audit", list)
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct AuditParams {
-    /// Milliseconds since the Unix epoch.
-    since: Option<u64>,
-    /// Only this many of the newest records are returned.
-    limit: Option<usize>,
-    /// A class, a table, a required binding, a pattern, a group, or a topic in any form.
-    target: Option<String>,
-    role: Option<String>,
-}
-
-async fn list(
+pub(super) async fn list(
+    QueryParams(route): QueryParams<ListAuditRecords>,
     access: Access,
-    QueryParams(params): QueryParams<AuditParams>,
 ) -> ApiResult<Json<Vec<AuditRecord>>> {
-    let AuditParams { since, limit, target, role } = params;
+    let ListAuditRecords { since, limit, target, role } = route;
     let limit = check_limit(limit, DEFAULT_LIMIT, MAX_LIMIT)?;
     let topic = target.as_deref().and_then(|name| TopicName::new(name).ok()).map(|topic| topic.to_string());
     let now = SystemTime::now();

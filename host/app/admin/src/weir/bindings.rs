@@ -2,99 +2,45 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use weir_commit::Proposal;
-use weir_filter::{Binding, BindingId, BindingRequest, Change, RequiredName, Target, owner_of, revision};
+use weir_filter::{Binding, BindingId, BindingRequest, Change, Target, owner_of, revision};
+use weir_model::route::Expect;
+use weir_model::routes::{ListBindings, PutBinding, RemoveBinding, SetBinding};
 use weir_model::{BindingChange, Overrides};
 use weir_plan::audit;
 use weir_plan::bindings::{details, overridden};
 use weir_plan::preview::guard;
-use weir_types::TopicName;
 
 use super::change::{self, Changed, Intent, Subject};
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, get};
+use crate::http::expect;
+use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json, parse_optional};
 
 const BODY: &str = "a binding such as {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
 
-pub(crate) fn routes() -> Api {
-    let methods = get(list, "List bindings")
-        .put(put, "Create or replace a binding")
-        .body::<BindingRequest>(BODY)
-        .without(&["expect"])
-        .post(post, "Create or replace a binding, and report what has changed")
-        .body::<BindingRequest>(BODY)
-        .delete(remove, "Delete a binding")
-        .without(&["for-rewind", "recover", "to"]);
-    Api::new().route("/bindings", methods)
+/// Checks that the caller owns a binding, and returns its id.
+pub(crate) async fn owned_id(access: &Access, id: weir_model::BindingId) -> ApiResult<BindingId> {
+    let weir_model::BindingId { topic, pattern, group, subscription, required } = id;
+    let topic = parse_optional("topic", topic.as_deref())?;
+    let id = match parse_optional("required", required.as_deref())? {
+        Some(name) => BindingId::Required(name),
+        None => BindingId::Ordinary(Target::one_of(topic, pattern, group)?, subscription),
+    };
+    require_owner(access, &id).await?;
+    Ok(id)
 }
 
-/// Query parameters that identify a binding. Each method accepts only those that its route declares.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct BindingSelector {
-    topic: Option<TopicName>,
-    pattern: Option<String>,
-    /// RocketMQ `topic@group`.
-    group: Option<String>,
-    subscription: Option<String>,
-    /// The name of a required binding, which identifies it without the other parameters.
-    required: Option<RequiredName>,
-    /// The revision that the binding must have, or `none`.
-    expect: Option<String>,
-    /// The number of the last change to keep.
-    pub(crate) to: Option<u64>,
-    /// Returns the rewinds even if the binding is in the state `to`. Without `to`, refuses to undo a rollback.
-    #[serde(default)]
-    pub(crate) for_rewind: bool,
-    /// Like `for-rewind`, and also returns the messages that subscriptions have missed to them.
-    #[serde(default)]
-    pub(crate) recover: bool,
-    /// Removes it even if that makes an unchanged filter reject recent messages.
-    #[serde(default)]
-    allow_rejects: bool,
+/// Refuses a change if its binding is not the one that the caller has seen.
+pub(crate) fn check_expected(expect: &Expect, id: &BindingId, present: Option<&Binding>) -> ApiResult<()> {
+    expect::check(expect, format_args!("the binding of {id}"), &revision(present))
 }
 
-impl BindingSelector {
-    /// Checks that the caller owns the binding, and returns its removal.
-    pub(crate) async fn removal(self, access: &Access) -> ApiResult<Change> {
-        let id = match self.required {
-            Some(name) => BindingId::Required(name),
-            None => {
-                BindingId::Ordinary(Target::one_of(self.topic, self.pattern, self.group)?, self.subscription)
-            }
-        };
-        require_owner(access, &id).await?;
-        Ok(Change { expected: self.expect, ..Change::remove(id) })
-    }
-}
-
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-struct Conditions {
-    /// The revision that the existing binding must have, or `none`.
-    expect: Option<String>,
-    /// Sets a required binding even if its field or topic looks mistaken.
-    force: bool,
-    /// Sets a required binding even if it makes an unchanged filter reject recent messages.
-    allow_rejects: bool,
-}
-
-impl Conditions {
-    /// Returns the change that sets a binding, unless its preview refuses that.
-    async fn change(self, access: &Access, binding: Binding) -> ApiResult<Change> {
-        let Self { expect, force, allow_rejects } = self;
-        let change = Change { expected: expect, ..Change::set(binding) };
-        guard(&access.requester(), &change, Overrides { force, allow_rejects }).await?;
-        Ok(change)
-    }
-}
-
-async fn list(access: Access) -> ApiResult<Json<Vec<weir_model::Binding>>> {
+pub(super) async fn list(
+    _: QueryParams<ListBindings>,
+    access: Access,
+) -> ApiResult<Json<Vec<weir_model::Binding>>> {
     let show = |mut binding: Binding| {
         // A revision would confirm a guess at the configuration.
         let revision = access.sees_configs.then(|| revision(Some(&binding)));
@@ -151,6 +97,9 @@ pub(crate) async fn commit(
     let (caller, request) = (access.requester(), request.map(<[u8]>::to_vec));
     let topics = access.admin.backend().known_topics();
     let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
+        for Change { id, expected, .. } in &changes {
+            check_expected(expected, id, proposal.bindings().find(id).as_ref())?;
+        }
         weir_plan::conflicts::check_rights(&caller, &changes)?;
         proposal.change_bindings(&changes, &topics).map_err(|(_, error)| error)?;
         Ok((
@@ -161,20 +110,20 @@ pub(crate) async fn commit(
     change::change(access, Intent::Commit, Subject::Choice, plan).await
 }
 
-/// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
-/// persisted before the response is sent.
-async fn put(
+pub(super) async fn put(
+    QueryParams(PutBinding { force, allow_rejects, expect }): QueryParams<PutBinding>,
     access: Access,
-    QueryParams(conditions): QueryParams<Conditions>,
-    RequestBody(body): RequestBody,
+    body: RequestBody,
 ) -> ApiResult<Changed<StatusCode>> {
-    let change = conditions.change(&access, read(&access, &body).await?).await?;
-    Ok(commit(&access, vec![change], Some(&body)).await?.map(|_| StatusCode::NO_CONTENT))
+    let changed = post(QueryParams(SetBinding { force, allow_rejects, expect }), access, body).await?;
+    Ok(changed.map(|_| StatusCode::NO_CONTENT))
 }
 
-async fn post(
+/// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
+/// persisted before the response is sent.
+pub(super) async fn post(
+    QueryParams(SetBinding { force, allow_rejects, expect }): QueryParams<SetBinding>,
     access: Access,
-    QueryParams(conditions): QueryParams<Conditions>,
     RequestBody(body): RequestBody,
 ) -> ApiResult<Changed<Json<BindingChange>>> {
     let binding = read(&access, &body).await?;
@@ -182,7 +131,8 @@ async fn post(
     let (caller, new) = (access.requester(), binding.clone());
     let others = blocking(&access.admin, move |_| overridden(&caller, &caller.instance.bindings, &new));
     report.overrides = others.await?.iter().map(details).collect();
-    let change = conditions.change(&access, binding.clone()).await?;
+    let change = Change { expected: expect, ..Change::set(binding.clone()) };
+    guard(&access.requester(), &change, Overrides { force, allow_rejects }).await?;
     let changed = commit(&access, vec![change], Some(&body)).await?;
     let before = &changed.value[0];
     let outcome = match before {
@@ -194,14 +144,14 @@ async fn post(
     Ok(changed.map(|_| Json(report)))
 }
 
-async fn remove(
+pub(super) async fn remove(
+    QueryParams(RemoveBinding { binding, allow_rejects, expect }): QueryParams<RemoveBinding>,
     access: Access,
-    QueryParams(selector): QueryParams<BindingSelector>,
+
     _: NoBody,
 ) -> ApiResult<Changed<StatusCode>> {
-    let overrides = Overrides { allow_rejects: selector.allow_rejects, force: false };
-    let change = selector.removal(&access).await?;
-    guard(&access.requester(), &change, overrides).await?;
+    let change = Change { expected: expect, ..Change::remove(owned_id(&access, binding).await?) };
+    guard(&access.requester(), &change, Overrides { allow_rejects, force: false }).await?;
     let missing = ApiError::not_found(format!("no such binding for {}", change.id));
     // A mistake waits for no other instance.
     access.admin.refresh().await?;

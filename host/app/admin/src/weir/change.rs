@@ -24,6 +24,7 @@ use weir_store::StoreError;
 use crate::Admin;
 use crate::blocking::blocking;
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::signature::{Describe, Signature};
 use crate::http::warned::Warned;
@@ -215,3 +216,5 @@ impl<T: Describe> Describe for Changed<T> {
         T::describe(signature);
     }
 }
+
+impl<D, T: Answers<D>> Answers<D> for Changed<T> {}

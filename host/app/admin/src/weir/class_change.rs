@@ -2,30 +2,28 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use weir_commit::Proposal;
-use weir_model::AuditRecord;
+use weir_model::route::{Expect, NO_REVISION};
+use weir_model::{AuditRecord, build_label};
 use weir_plan::Instance;
 use weir_plan::audit::of_class;
 use weir_plan::class_uses::ClassUses;
 use weir_plan::listings::Compared;
-use weir_registry::{ClassChange, Draft, Edits};
+use weir_registry::{ClassChange, Draft, Edits, Registry};
 use weir_state::Needed;
 use weir_types::{ClassName, Key};
 
 use super::change::{Changed, Intent, Subject, change};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
+use crate::http::expect;
 
 /// A request for the change of one class.
 pub(crate) struct ClassRequest {
     /// The action of its audit record.
     pub(crate) action: &'static str,
     pub(crate) key: Key,
-    /// The revision that the class must have.
-    pub(crate) expect: Option<String>,
+    pub(crate) expect: Expect,
     pub(crate) intent: Intent,
     pub(crate) needed: Needed,
     /// Whether to refuse a version of the lister in use that fails on a sample of listings.
@@ -34,7 +32,7 @@ pub(crate) struct ClassRequest {
 
 impl ClassRequest {
     /// Returns the request for a change after which every instance must have loaded this installed class.
-    pub(crate) fn new(action: &'static str, class: &ClassName, expect: Option<String>) -> Self {
+    pub(crate) fn new(action: &'static str, class: &ClassName, expect: Expect) -> Self {
         let needed = Needed { classes: vec![class.clone()], ..Needed::default() };
         Self {
             action,
@@ -45,14 +43,6 @@ impl ClassRequest {
             tries_lister: false,
         }
     }
-}
-
-/// The query of a change that has no other parameter.
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct Condition {
-    /// The revision that was shown. The change fails if there is another one now.
-    pub(crate) expect: Option<String>,
 }
 
 /// Returns what the requester of a change may not expect of it. Blocks.
@@ -108,9 +98,7 @@ pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
     let (caller, instance) = (access.clone(), access.admin.instance());
     let edit = move |proposal: &mut Proposal| {
         // A change after this check makes the commit start again.
-        if expect.is_some() && instance.extensions.class_revision(&key) != expect {
-            return Err(stale(&key));
-        }
+        check_expected(&expect, &instance.extensions, &key)?;
         let value = operation(&proposal.classes.edits()).map_err(Into::into)?;
         let recorder = proposal.classes.class_change().map(|change| {
             let (sha256, detail) = describe(&change);
@@ -124,11 +112,16 @@ pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
     Ok(if compared.is_some() { changed.warn_of(compared) } else { changed.warn_of_listings(access).await })
 }
 
-/// Returns the error for a class that no longer has the expected revision.
-fn stale(key: &Key) -> ApiError {
-    let reason = format!(
-        "the version, configuration, candidate or trial of {} has changed in the meantime; nothing was changed",
-        key.class
-    );
-    ApiError::new(StatusCode::PRECONDITION_FAILED, reason)
+/// Refuses a change if the version, configuration, candidate or trial of a class is not the one that the caller has seen.
+pub(super) fn check_expected(expect: &Expect, extensions: &Registry, key: &Key) -> ApiResult<()> {
+    if expect.is_none() {
+        return Ok(());
+    }
+    let subject = match extensions.info(&key.class).filter(|_| key.is_installed()) {
+        Some(info) => {
+            format!("{key} (now version {})", build_label(&info.summary.version, &info.summary.sha256))
+        }
+        None => key.to_string(),
+    };
+    expect::check(expect, subject, extensions.class_revision(key).as_deref().unwrap_or(NO_REVISION))
 }

@@ -2,9 +2,8 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use serde_json::json;
+use weir_model::routes::RollBackExtension;
 use weir_model::{Recovery, RestoredConfig, Rollback, RolledBack, timestamp};
 use weir_plan::audit::{ACCEPTANCE, digest};
 use weir_plan::recovery::{ConfigHistory, PreviousConfig, Subject, Undone};
@@ -20,31 +19,15 @@ use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
 
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(super) struct RollbackParams {
-    /// Rolls back even if the previous version rejects a binding's configuration.
-    force: bool,
-    /// Accepts an automatic rollback instead, and goes no further back.
-    accept: bool,
-    /// The retained version to restore: its label, declared version or SHA-256. With `config`, the SHA-256 of an earlier
-    /// configuration. If it is active, nothing changes.
-    to: Option<String>,
-    /// Restores the previous class configuration instead, and keeps the version. Without `to`, a repetition goes further back.
-    config: bool,
-    /// The revision that the extension must have.
-    expect: Option<String>,
-    /// Also returns the messages that subscriptions have missed to them.
-    recover: bool,
-}
-
 /// Rolls back to the previous version. Returns 409 if none is retained, or if there is nothing to accept.
 pub(super) async fn rollback(
+    QueryParams(route): QueryParams<RollBackExtension>,
     class: ClassName,
-    QueryParams(RollbackParams { force, accept, to, config, expect, recover }): QueryParams<RollbackParams>,
+
     access: Access,
     _: NoBody,
 ) -> RollbackResponse<RolledBack> {
+    let RollBackExtension { force, accept, to, config, expect, recover, .. } = route;
     if accept && to.is_some() {
         return Err(ApiError::bad_request("accept and to are mutually exclusive"));
     }

@@ -7,11 +7,16 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::warn;
-use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered};
+use weir_model::route::Expect;
+use weir_model::routes::{
+    ActivateExtension, GetConfig, GetExtension, ListExtensions, ListMissingClasses, ListRefusedFiles,
+    RegisterExtension, RemoveConfig, RemoveExtension, SetConfig, UploadExtension,
+};
+use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, RefusedFile, Registered};
 use weir_plan::audit::{digest, of_class};
 use weir_plan::class_uses::{ClassUses, OwnConfig};
 use weir_plan::recovery::ConfigHistory;
@@ -20,59 +25,24 @@ use weir_state::Needed;
 use weir_types::{ClassName, Key, Scope};
 
 use super::change::Changed;
-use super::class_change::{ClassRequest, Condition, change_class};
-use super::class_rollback::rollback;
+use super::class_change::{ClassRequest, change_class, check_expected};
 use super::upload::read_upload;
 use super::{bindings, chosen_classes};
 use crate::Shared;
 use crate::blocking::blocking;
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, get, post};
 
 /// Maximum number of uses with their own configuration that an extension lists.
 const MAX_OVERRIDES: usize = 10;
 
-pub(crate) fn routes() -> Api {
-    let extension = get(show, "Get an extension")
-        .without(&["expect", "force", "shadow", "tenant"])
-        .put(
-            register,
-            "Register a component as the active version of its class, or as a candidate in shadow mode",
-        )
-        .without(&["expect", "scope", "tenant"])
-        .statuses(&[StatusCode::OK, StatusCode::CREATED])
-        .component("the component")
-        .delete(remove, "Remove an extension, its candidate, or a RocketMQ group's registration")
-        .without(&["tenant"]);
-    let config = get(config, "Get the configuration of a class")
-        .put(set_config, "Set the configuration of a class, effective immediately")
-        .body::<Value>("JSON that matches the configuration schema of the class")
-        .delete(clear_config, "Remove the configuration of a class");
-    let extensions = get(list, "List extensions")
-        .post(register_declared, "Register a component under the class that it declares")
-        .without(&["expect", "scope"])
-        .statuses(&[StatusCode::OK, StatusCode::CREATED])
-        .component("the component");
-    Api::new()
-        .route("/extensions", extensions)
-        .route("/extensions/{class}", extension)
-        .route("/extensions/{class}/config", config)
-        .route(
-            "/extensions/{class}/rollback",
-            post(rollback, "Roll back to the previous version or configuration"),
-        )
-        .route(
-            "/extensions/{class}/activate",
-            post(clear_crash, "Call a native library again that has crashed the server"),
-        )
-        .route("/refused", get(rejected_files, "List inactive files in the plugin directory, with reasons"))
-        .route("/missing", get(missing, "List classes that are referenced but not registered"))
-}
-
 /// Lists the classes of the caller's tenants in full, and the installed ones, which every tenant may bind, in brief.
-async fn list(access: Access) -> ApiResult<Json<Vec<ExtensionView>>> {
+pub(super) async fn list(
+    _: QueryParams<ListExtensions>,
+    access: Access,
+) -> ApiResult<Json<Vec<ExtensionView>>> {
     let is_brief = |info: &ExtensionInfo| !access.caller.is_superuser && is_for_everyone(info);
     let (brief, full): (Vec<_>, Vec<_>) = access.admin.extensions.list().into_iter().partition(is_brief);
     let full = access.own(full, |info| info.key.class.tenant().map(str::to_owned)).await?;
@@ -86,7 +56,7 @@ pub(crate) fn is_for_everyone(info: &ExtensionInfo) -> bool {
 /// An extension. Only superusers see more than the summary of one that is installed for all tenants.
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
-enum ExtensionView {
+pub(super) enum ExtensionView {
     Full {
         #[serde(flatten)]
         info: Box<ExtensionInfo>,
@@ -100,11 +70,15 @@ enum ExtensionView {
     },
 }
 
+impl Answers<Extension> for Json<ExtensionView> {}
+impl Answers<Vec<Extension>> for Json<Vec<ExtensionView>> {}
+impl Answers<Vec<RefusedFile>> for Json<Vec<RejectedFile>> {}
+
 /// What lists leave out, and only a caller who may see configurations gets.
 #[derive(Default, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-struct Details {
-    /// The value of `expect` with which a configuration, a promotion, a removal or a rollback applies only to this state.
+pub(super) struct Details {
+    /// The value of `expect` with which a change applies only to this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<String>,
     /// The class configuration that the last change has replaced, unless that is active again.
@@ -195,7 +169,10 @@ fn view(access: &Access, mut info: ExtensionInfo) -> ExtensionView {
 }
 
 /// The plugin directory belongs to no tenant.
-async fn rejected_files(access: Access) -> ApiResult<Json<Vec<RejectedFile>>> {
+pub(super) async fn rejected_files(
+    _: QueryParams<ListRefusedFiles>,
+    access: Access,
+) -> ApiResult<Json<Vec<RejectedFile>>> {
     let mut files = access
         .own(blocking(&access.admin, |extensions| extensions.rejected_files()).await?, |_| None)
         .await?;
@@ -207,8 +184,15 @@ async fn rejected_files(access: Access) -> ApiResult<Json<Vec<RejectedFile>>> {
     Ok(Json(files))
 }
 
+pub(super) async fn list_missing(
+    _: QueryParams<ListMissingClasses>,
+    access: Access,
+) -> ApiResult<Json<Vec<MissingClass>>> {
+    missing(&access).await.map(Json)
+}
+
 /// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
-pub(crate) async fn missing(access: Access) -> ApiResult<Json<Vec<MissingClass>>> {
+pub(crate) async fn missing(access: &Access) -> ApiResult<Vec<MissingClass>> {
     let (admin, mut missing) = (&access.admin, Vec::new());
     let choice = admin.listing.choice();
     let lister = &choice.class;
@@ -218,7 +202,7 @@ pub(crate) async fn missing(access: Access) -> ApiResult<Json<Vec<MissingClass>>
         missing.push(MissingClass { class: lister.to_string(), reason, other: Map::new() });
     }
     let mut bindings: BTreeMap<ClassName, usize> = BTreeMap::new();
-    for binding in bindings::visible(&access).await? {
+    for binding in bindings::visible(access).await? {
         let classes: BTreeSet<ClassName> = binding.filters.into_iter().map(|filter| filter.class).collect();
         classes.into_iter().for_each(|class| *bindings.entry(class).or_default() += 1);
     }
@@ -231,29 +215,14 @@ pub(crate) async fn missing(access: Access) -> ApiResult<Json<Vec<MissingClass>>
         );
         MissingClass { class: class.to_string(), reason, other: Map::new() }
     }));
-    Ok(Json(missing))
+    Ok(missing)
 }
 
-/// Query parameters of the extension routes. Each method accepts only those that its route declares.
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-struct ExtensionParams {
-    force: bool,
-    /// Selects the candidate instead of the active version.
-    shadow: bool,
-    /// `TOPIC@GROUP` selects a RocketMQ group's own registration instead of the installed extension.
-    scope: Option<String>,
-    /// The owner of an upload that names no class.
-    tenant: Option<String>,
-    /// The revision that the extension must have.
-    expect: Option<String>,
-}
-
-async fn show(
+pub(super) async fn show(
+    QueryParams(GetExtension { scope, .. }): QueryParams<GetExtension>,
     admin: Shared,
     access: Access,
     class: ClassName,
-    QueryParams(ExtensionParams { scope, .. }): QueryParams<ExtensionParams>,
 ) -> ApiResult<Json<ExtensionView>> {
     if scope.is_some() || class.tenant().is_some() {
         access.require_owner(class.tenant().filter(|_| scope.is_none())).await?;
@@ -317,30 +286,25 @@ async fn read_config_history(
     Some(history)
 }
 
-/// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was
+/// Registers the component in the request body. Returns 201 for a new class or a first candidate, and 200 if a version was
 /// replaced or nothing changed.
-///
-/// - `X-Weir-Config` carries a JSON configuration that is activated atomically with the component. A
-///   configuration too long for a header precedes the component in the body, and `X-Weir-Config-Bytes` gives
-///   its length.
-/// - `?force=true` also accepts an artifact that was rolled back earlier. Other settings do too, but with a warning.
-///   It is also needed for a version of the lister in use that fails on a sample of listings.
-/// - `?shadow=true` registers the component as the candidate of its class, which runs in shadow mode. Returns
-///   201 for the first candidate and 200 for a replacement.
-async fn register(
+pub(super) async fn register(
+    QueryParams(RegisterExtension { force, shadow, expect, .. }): QueryParams<RegisterExtension>,
     class: ClassName,
     access: Access,
-    QueryParams(params): QueryParams<ExtensionParams>,
+
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<Changed<(StatusCode, Json<Registered>)>> {
+    let params = UploadExtension { tenant: None, force, shadow, expect };
     register_as(Some(class), &access, params, &headers, body).await
 }
 
 /// Like [`register`], for the class that the component declares. With `?tenant=`, that is `CLASS@TENANT`.
-async fn register_declared(
+pub(super) async fn register_declared(
+    QueryParams(params): QueryParams<UploadExtension>,
     access: Access,
-    QueryParams(params): QueryParams<ExtensionParams>,
+
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<Changed<(StatusCode, Json<Registered>)>> {
@@ -357,7 +321,7 @@ pub(crate) fn check_tenant_name(tenant: &str) -> ApiResult<()> {
 async fn register_as(
     class: Option<ClassName>,
     access: &Access,
-    ExtensionParams { force, shadow, tenant, .. }: ExtensionParams,
+    UploadExtension { tenant, force, shadow, expect }: UploadExtension,
     headers: &HeaderMap,
     body: Body,
 ) -> ApiResult<Changed<(StatusCode, Json<Registered>)>> {
@@ -379,7 +343,7 @@ async fn register_as(
         }
     };
     check_tenant_exists(access, &class).await?;
-    Ok(activate(access, class, (upload, permit), shadow).await?.map(|registered| {
+    Ok(activate(access, class, (upload, permit), shadow, expect).await?.map(|registered| {
         let is_new = !registered.unchanged && !registered.replaced;
         (if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(registered))
     }))
@@ -406,6 +370,7 @@ async fn activate(
     class: ClassName,
     (upload, permit): (Upload, OwnedSemaphorePermit),
     shadow: bool,
+    expect: Expect,
 ) -> ApiResult<Changed<Registered>> {
     access.peer.activity.enter("compiling and registering the component");
     let action = if shadow { "candidate.register" } else { "extension.register" };
@@ -413,7 +378,7 @@ async fn activate(
     let describe =
         move |it: &ClassChange| (if shadow { &it.candidate } else { &it.after }.clone(), detail.clone());
     let request =
-        ClassRequest { tries_lister: !shadow && !upload.force, ..ClassRequest::new(action, &class, None) };
+        ClassRequest { tries_lister: !shadow && !upload.force, ..ClassRequest::new(action, &class, expect) };
     let received =
         blocking(&access.admin, move |extensions| extensions.receive(upload.into_source(class), shadow))
             .await??;
@@ -430,7 +395,13 @@ async fn activate(
 }
 
 /// Removes the mark of a crash on this instance. Returns 409 if the active version has none.
-async fn clear_crash(access: Access, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
+pub(super) async fn clear_crash(
+    QueryParams(route): QueryParams<ActivateExtension>,
+    access: Access,
+    class: ClassName,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    check_expected(&route.expect, &access.admin.extensions, &Key::installed(class.clone()))?;
     let sha256 = access.admin.extensions.info(&class).map(|info| info.summary.sha256);
     let announcer = access.announcer("extension.activate", AuditRecord { sha256, ..of_class(&class) });
     blocking(&access.admin, move |extensions| extensions.activate(&class, &announcer)).await??;
@@ -439,10 +410,11 @@ async fn clear_crash(access: Access, class: ClassName, _: NoBody) -> ApiResult<S
 
 /// Removes an extension. `?shadow=true` removes only its candidate, and `?scope=TOPIC@GROUP` removes that
 /// group's registration.
-async fn remove(
+pub(super) async fn remove(
+    QueryParams(RemoveExtension { force, shadow, scope, expect, .. }): QueryParams<RemoveExtension>,
     access: Access,
     class: ClassName,
-    QueryParams(ExtensionParams { force, shadow, scope, expect, .. }): QueryParams<ExtensionParams>,
+
     _: NoBody,
 ) -> ApiResult<Changed<StatusCode>> {
     if shadow && scope.is_some() {
@@ -483,7 +455,11 @@ async fn remove(
     Ok(removed.map(|()| StatusCode::NO_CONTENT))
 }
 
-async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
+pub(super) async fn config(
+    _: QueryParams<GetConfig>,
+    admin: Shared,
+    class: ClassName,
+) -> ApiResult<Json<Value>> {
     // The registry is locked while a change is written to the disk.
     let queried = class.clone();
     match blocking(&admin, move |extensions| extensions.config(&queried)).await? {
@@ -492,10 +468,11 @@ async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
     }
 }
 
-async fn set_config(
+pub(super) async fn set_config(
+    QueryParams(SetConfig { expect, .. }): QueryParams<SetConfig>,
     access: Access,
     class: ClassName,
-    QueryParams(Condition { expect }): QueryParams<Condition>,
+
     RequestBody(body): RequestBody,
 ) -> ApiResult<Changed<StatusCode>> {
     let config: Value = from_json(&body, "a JSON configuration")?;
@@ -508,10 +485,11 @@ async fn set_config(
     configure(&access, class, expect, Some(config), Some(&body)).await
 }
 
-async fn clear_config(
+pub(super) async fn clear_config(
+    QueryParams(RemoveConfig { expect, .. }): QueryParams<RemoveConfig>,
     access: Access,
     class: ClassName,
-    QueryParams(Condition { expect }): QueryParams<Condition>,
+
     _: NoBody,
 ) -> ApiResult<Changed<StatusCode>> {
     configure(&access, class, expect, None, None).await
@@ -521,7 +499,7 @@ async fn clear_config(
 async fn configure(
     access: &Access,
     class: ClassName,
-    expect: Option<String>,
+    expect: Expect,
     config: Option<Value>,
     request: Option<&[u8]>,
 ) -> ApiResult<Changed<StatusCode>> {

@@ -2,36 +2,24 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use schemars::JsonSchema;
-use serde::Deserialize;
+use weir_model::routes::{ForgetInstance, InitGateway};
 use weir_model::{AuditRecord, GatewayInit};
 use weir_state::SharedState;
 
-use super::gateway_status;
 use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
-use crate::http::route_builder::{Api, delete, get, post};
-
-pub(crate) fn routes() -> Api {
-    Api::new()
-        .route(
-            "/gateway",
-            get(
-                gateway_status::report,
-                "Get the gateway's brokers, connections, filtered subscriptions and instances",
-            ),
-        )
-        .route("/gateway/init", post(init, "Create the shared state in an empty store"))
-        .route("/gateway/instances", delete(forget, "Remove a stopped instance from the list"))
-}
 
 fn shared_state(admin: &Shared) -> ApiResult<&SharedState> {
     admin.shared_state.as_ref().ok_or_else(|| ApiError::not_found("this weir has no gateway.state"))
 }
 
-async fn init(access: Access, _: NoBody) -> ApiResult<Json<GatewayInit>> {
+pub(super) async fn init(
+    _: QueryParams<InitGateway>,
+    access: Access,
+    _: NoBody,
+) -> ApiResult<Json<GatewayInit>> {
     let state = shared_state(&access.admin)?;
     let record = AuditRecord { target: "gateway.state".to_owned(), ..AuditRecord::default() };
     let announced = access.announce("state.init", record).await?;
@@ -40,15 +28,10 @@ async fn init(access: Access, _: NoBody) -> ApiResult<Json<GatewayInit>> {
     outcome.map(Json).map_err(ApiError::internal)
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct InstanceName {
-    /// The instance's name in the gateway's status.
-    instance: String,
-}
-
-async fn forget(
+pub(super) async fn forget(
+    QueryParams(ForgetInstance { instance: name }): QueryParams<ForgetInstance>,
     access: Access,
-    QueryParams(InstanceName { instance: name }): QueryParams<InstanceName>,
+
     _: NoBody,
 ) -> ApiResult<StatusCode> {
     let state = shared_state(&access.admin)?;

@@ -4,14 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
+use futures_util::future::OptionFuture;
 use tokio::time::{sleep, timeout};
+use weir_model::routes::GetGateway;
 use weir_model::{GatewayStatus, Notice};
+use weir_pulsar_gateway::Gateway;
 
 use super::attention::{self, Attention, AttentionKind};
 use super::status::unready_reason;
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::QueryParams;
 
 /// Interval at which a gateway asks whether the cluster's admin API answers.
 const ADMIN_PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -22,10 +26,10 @@ const READINESS_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEP_RUNNING: &str =
     "only a running gateway returns them to their group, so do not stop the last one yet";
 
-pub(crate) async fn report(access: Access) -> ApiResult<Json<GatewayStatus>> {
+pub(super) async fn report(_: QueryParams<GetGateway>, access: Access) -> ApiResult<Json<GatewayStatus>> {
     let admin = &access.admin;
     let (report, outage, retries, unready) = tokio::join!(
-        admin.backend().gateway_status(),
+        OptionFuture::from(admin.backend().gateway().map(pulsar_status)),
         admin_outage(admin),
         waiting_retries(admin),
         unready(admin)
@@ -60,6 +64,11 @@ pub(crate) async fn report(access: Access) -> ApiResult<Json<GatewayStatus>> {
     let others = unready.into_iter().chain(outage).chain(retries).chain(items);
     report.attention = others.map(Notice::try_from).collect::<ApiResult<_>>()?;
     Ok(Json(report))
+}
+
+async fn pulsar_status(gateway: &Gateway) -> GatewayStatus {
+    let (cluster_error, status) = tokio::join!(gateway.cluster_error(), gateway.status_with_advice());
+    GatewayStatus { cluster_error, namespaces: gateway.indexed_namespaces(), ..status }
 }
 
 /// Returns why this instance is not ready, unless that is its error in the list of instances.

@@ -6,38 +6,26 @@ use weir_auth::Revisions;
 use weir_filter::{
     Binding, BindingId, BindingRequest, Bindings, Change, FilterRef, Target, owner_of, revision,
 };
+use weir_model::routes::{GetBindingHistory, RollBackBinding};
 use weir_model::{BindingRevision, RestoredBinding};
 use weir_plan::bindings::details;
 use weir_plan::recovery::{Subject, Undone};
 use weir_text::ShellCommand;
 use weir_types::ClassName;
 
-use super::bindings::{self, BindingSelector};
+use super::bindings::{self, check_expected, owned_id};
 use super::recovery::{RollbackResponse, with_recovery};
 use crate::Shared;
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
-use crate::http::route_builder::{Api, get, post};
 
 /// Maximum number of changes in one response. Older ones are omitted, but a rollback can still name them.
 const MAX_LISTED_CHANGES: usize = 100;
 
-pub(crate) fn routes() -> Api {
-    let history = get(list, "List the last changes of a binding, oldest first").without(&[
-        "allow-rejects",
-        "expect",
-        "for-rewind",
-        "recover",
-        "to",
-    ]);
-    let rollback = post(roll_back, "Restore an earlier state of a binding").without(&["allow-rejects"]);
-    Api::new().route("/bindings/history", history).route("/bindings/rollback", rollback)
-}
-
-async fn read(access: &Access, change: &Change, wanted: Revisions) -> ApiResult<Vec<BindingRevision>> {
-    let (caller, id) = (access.clone(), change.id.clone());
+async fn read(access: &Access, id: &BindingId, wanted: Revisions) -> ApiResult<Vec<BindingRevision>> {
+    let (caller, id) = (access.clone(), id.clone());
     let read = move |_: &_| -> ApiResult<_> {
         let since = owner_of(&id).map_or(Ok(0), |tenant| caller.records_since(&tenant))?;
         let mut entries = caller.admin.audit.history(&weir_commit::key(&id), wanted).map_err(|error| {
@@ -49,30 +37,32 @@ async fn read(access: &Access, change: &Change, wanted: Revisions) -> ApiResult<
     blocking(&access.admin, read).await?
 }
 
-async fn list(
+pub(super) async fn list(
+    QueryParams(route): QueryParams<GetBindingHistory>,
     access: Access,
-    QueryParams(selector): QueryParams<BindingSelector>,
 ) -> ApiResult<Json<Vec<BindingRevision>>> {
     let newest = Revisions::Last(MAX_LISTED_CHANGES);
-    read(&access, &selector.removal(&access).await?, newest).await.map(Json)
+    read(&access, &owned_id(&access, route.binding).await?, newest).await.map(Json)
 }
 
-async fn roll_back(
+pub(super) async fn roll_back(
+    QueryParams(route): QueryParams<RollBackBinding>,
     access: Access,
-    QueryParams(selector): QueryParams<BindingSelector>,
+
     _: NoBody,
 ) -> RollbackResponse<RestoredBinding> {
-    let (admin, to, recover) = (&access.admin, selector.to, selector.recover);
-    let for_rewind = selector.for_rewind || recover;
-    let mut change = selector.removal(&access).await?;
+    let (admin, to, recover) = (&access.admin, route.to, route.recover);
+    let for_rewind = route.for_rewind || recover;
+    let mut change = Change::remove(owned_id(&access, route.binding).await?);
     admin.refresh().await?;
     let current = admin.bindings.find(&change.id);
+    check_expected(&route.expect, &change.id, current.as_ref())?;
     let undone = first_to_undo(&access, &change, to, current.as_ref()).await?;
     let undoes_rollback = undone.restores.filter(|_| to.is_none());
     if for_rewind && let Some(restored) = undoes_rollback {
         // If it has undone another rollback, the rewind must reach back as far as that one's.
         let before = undone.number.saturating_sub(1);
-        let earlier = read(&access, &change, Revisions::After(before.saturating_sub(1))).await?;
+        let earlier = read(&access, &change.id, Revisions::After(before.saturating_sub(1))).await?;
         let before =
             earlier.first().filter(|it| it.number == before).and_then(|it| it.restores).unwrap_or(before);
         return Err(repeated_rollback(&change.id, restored, before));
@@ -84,7 +74,7 @@ async fn roll_back(
         true => (state_with(admin, stored_binding(undone.after)?).await?, Vec::new()),
         false => {
             let state = admin.bindings.draft(None);
-            change.expected.get_or_insert_with(|| revision(current.as_ref()));
+            change.expected = Some(revision(current.as_ref()));
             change.restores = Some(undone.number.saturating_sub(1));
             check_restorable(&access, &change).await?;
             (state, vec![change.clone()])
@@ -171,7 +161,7 @@ async fn first_to_undo(
     current: Option<&Binding>,
 ) -> ApiResult<BindingRevision> {
     let wanted = to.map_or(Revisions::Last(1), Revisions::After);
-    match (read(access, change, wanted).await?.into_iter().next(), to) {
+    match (read(access, &change.id, wanted).await?.into_iter().next(), to) {
         (None, None) => Err(ApiError::conflict("the binding has no recorded change to undo")),
         (None, Some(to)) => {
             Err(ApiError::conflict(format!("the binding has no recorded change after number {to}")))

@@ -1,12 +1,13 @@
 //! Admin routes that choose the lister, and that preview a client's listing or a change of all.
 
 use axum::Json;
-use axum::http::StatusCode;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use weir_auth::Caller;
 use weir_commit::{ChosenLister, Proposal};
 use weir_listing::{Client, Query};
+use weir_model::route::Expect;
+use weir_model::routes::{DiffLister, GetLister, PreviewListing, ResetLister, SetLister};
 use weir_model::{ActiveLister, ListingChange, ListingPreview};
 use weir_plan::lister::{check_usable, record};
 use weir_plan::listings::Side;
@@ -16,13 +17,11 @@ use weir_types::access::Permission;
 use weir_types::{ListRequest, Mode, NamespaceName};
 
 use super::change::{Changed, Intent, Subject, change};
-use super::class_change::Condition;
-use crate::Shared;
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
-use crate::http::properties;
-use crate::http::route_builder::{Api, get, post};
+use crate::http::{expect, properties};
 use crate::pulsar::lookup::require_namespace;
 
 const BODY: &str = "a lister such as {\"class\": \"…\", \"config\": {…}}";
@@ -34,97 +33,104 @@ const DEFAULT_LIMIT: usize = 1000;
 /// Maximum number of names in a preview.
 const MAX_LIMIT: usize = 100_000;
 
-pub(crate) fn routes() -> Api {
-    let lister = get(show, "Get the lister in use")
-        .put(choose, "Switch to another lister")
-        .body::<ChosenLister>(BODY)
-        .delete(reset, "Switch back to the lister in listing.class");
-    let preview = get(preview, "List the topics that a client with a given role and properties would see");
-    let diff =
-        post(diff, "Compare listings with those of another lister").body::<Option<ChosenLister>>(DIFF_BODY);
-    Api::new()
-        .route("/listing/lister", lister)
-        .route("/listing/diff", diff)
-        .route("/listing/preview/{tenant}/{namespace}", preview)
+pub(super) async fn show(_: QueryParams<GetLister>, access: Access) -> Json<ActiveLister> {
+    Json(active(&access))
 }
 
-async fn show(admin: Shared) -> Json<ActiveLister> {
-    let choice = admin.listing.choice();
-    Json(ActiveLister {
+fn active(access: &Access) -> ActiveLister {
+    let (admin, choice) = (&access.admin, access.admin.listing.choice());
+    // A revision would confirm a guess at the configuration.
+    let sees_config = access.sees_configs && access.caller.is_superuser;
+    ActiveLister {
         class: choice.class.to_string(),
         origin: if choice.is_configured { "file" } else { "rest" }.to_owned(),
         configured: admin.listing.config().class.to_string(),
+        revision: sees_config.then(|| Side::current(&admin.instance()).revision()),
         listings: None,
-    })
+    }
 }
 
-async fn choose(
+pub(super) async fn choose(
+    QueryParams(route): QueryParams<SetLister>,
     access: Access,
-    QueryParams(condition): QueryParams<Condition>,
+
     RequestBody(body): RequestBody,
 ) -> ApiResult<Changed<Json<ActiveLister>>> {
-    switch(access, condition, Some(from_json(&body, BODY)?), Some(&body)).await
+    switch(access, route.expect, Some(from_json(&body, BODY)?), Some(&body)).await
 }
 
-async fn reset(
+pub(super) async fn reset(
+    QueryParams(route): QueryParams<ResetLister>,
     access: Access,
-    QueryParams(condition): QueryParams<Condition>,
+
     _: NoBody,
 ) -> ApiResult<Changed<Json<ActiveLister>>> {
-    switch(access, condition, None, None).await
+    switch(access, route.expect, None, None).await
 }
 
 /// Validates a lister, and chooses it in a proposal. `None` is the configured one. Returns a revision that identifies the
-/// lister before and after. Blocks.
-fn propose(instance: &Instance, proposal: &mut Proposal, chosen: Option<&ChosenLister>) -> ApiResult<String> {
+/// lister before and after. `expect` can be that, or the revision of the lister before. Blocks.
+fn propose(
+    instance: &Instance,
+    proposal: &mut Proposal,
+    chosen: Option<&ChosenLister>,
+    expect: &Expect,
+) -> ApiResult<String> {
     let file = instance.listing.config();
     let (class, config) = chosen.map_or((&file.class, &file.config), |it| (&it.class, &it.config));
     chosen.map_or(Ok(()), |it| check_use(&it.class, None))?;
     check_usable(proposal, class, config.as_ref())?;
     let before = Side::planned(instance, proposal).revision();
     proposal.lister = chosen.cloned();
-    Ok(format!("{before}-{}", Side::planned(instance, proposal).revision()))
+    let both = format!("{before}-{}", Side::planned(instance, proposal).revision());
+    if expect.as_ref() != Some(&both) {
+        expect::check(expect, "the lister in use or the chosen one", &before)?;
+    }
+    Ok(both)
 }
 
 /// Stores and activates a lister. `request` is the body that asked for it.
 async fn switch(
     access: Access,
-    Condition { expect }: Condition,
+    expect: Expect,
     chosen: Option<ChosenLister>,
     request: Option<&[u8]>,
 ) -> ApiResult<Changed<Json<ActiveLister>>> {
     let caller = access.requester();
     let record = record(&caller.instance, chosen.as_ref(), request);
     let edit = move |proposal: &mut Proposal| {
-        let revision = propose(&caller.instance, proposal, chosen.as_ref())?;
-        if expect.as_ref().is_some_and(|expected| *expected != revision) {
-            let reason =
-                "the lister in use or the chosen one has changed in the meantime; nothing was changed";
-            return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
-        }
+        propose(&caller.instance, proposal, chosen.as_ref(), &expect)?;
         Ok(((), audit::of_commit(&caller, vec![record.clone()], proposal, None)))
     };
     let mut changed = change(&access, Intent::Commit, Subject::Choice, edit).await?;
     let listings = changed.compare_listings(&access).await.map(|it| it.change);
-    let active = ActiveLister { listings, ..show(access.admin).await.0 };
+    let active = ActiveLister { listings, ..active(&access) };
     Ok(changed.map(|()| Json(active)))
 }
 
 /// What a switch would do.
 #[derive(Serialize, JsonSchema)]
-struct SwitchPreview {
+pub(super) struct SwitchPreview {
     /// Pass this as `expect` to switch only if neither lister has changed.
     revision: String,
     #[serde(flatten)]
     change: ListingChange,
 }
 
+impl Answers<ListingChange> for Json<SwitchPreview> {}
+
 /// Returns what a switch would do, and changes nothing.
-async fn diff(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<SwitchPreview>> {
+pub(super) async fn diff(
+    QueryParams(route): QueryParams<DiffLister>,
+    access: Access,
+    RequestBody(body): RequestBody,
+) -> ApiResult<Json<SwitchPreview>> {
     let chosen: Option<ChosenLister> = from_json(&body, DIFF_BODY)?;
     access.admin.refresh().await?;
     let instance = access.admin.instance();
-    let edit = move |proposal: &mut Proposal| Ok((propose(&instance, proposal, chosen.as_ref())?, ()));
+    let edit = move |proposal: &mut Proposal| {
+        Ok((propose(&instance, proposal, chosen.as_ref(), &route.expect)?, ()))
+    };
     let mut previewed = change(&access, Intent::Preview, Subject::Choice, edit).await?;
     let change = previewed.compare_listings(&access).await.map_or_else(
         || {
@@ -137,30 +143,21 @@ async fn diff(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<
     Ok(Json(SwitchPreview { revision: previewed.value, change }))
 }
 
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "kebab-case")]
-struct PreviewParams {
-    role: Option<String>,
-    /// In the form `key=value,key=value`.
-    properties: String,
-    client_version: String,
-    pattern: Option<String>,
-    limit: Option<usize>,
-}
-
-async fn preview(
+pub(super) async fn preview(
+    QueryParams(params): QueryParams<PreviewListing>,
     access: Access,
     namespace: NamespaceName,
-    QueryParams(params): QueryParams<PreviewParams>,
 ) -> ApiResult<Json<ListingPreview>> {
     /// No real connection has this id.
     const CONNECTION: u64 = u64::MAX - 1;
     let (admin, limit) = (&access.admin, check_limit(params.limit, DEFAULT_LIMIT, MAX_LIMIT)?);
-    let mut properties = properties::parse(&params.properties).map_err(ApiError::bad_request)?;
+    let mut properties =
+        properties::parse(&params.properties.unwrap_or_default()).map_err(ApiError::bad_request)?;
     require_namespace(admin, &namespace)?;
     let mut warnings = Vec::from_iter(role_warning(&access, params.role.as_deref(), &namespace).await?);
     let role = params.role.map(Into::into);
-    let client = Client { connection: CONNECTION, peer: String::new(), version: params.client_version, role };
+    let version = params.client_version.unwrap_or_default();
+    let client = Client { connection: CONNECTION, peer: String::new(), version, role };
     if client.never_sends_properties() && !properties.is_empty() {
         properties.clear();
         warnings.push(format!(

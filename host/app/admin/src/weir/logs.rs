@@ -7,13 +7,12 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::stream;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_model::LogLine;
+use weir_model::routes::GetLog;
 use weir_runtime::{LogLagged, candidate_log, last_lines, lines_after};
 use weir_state::SharedState;
 use weir_types::ClassName;
@@ -21,8 +20,6 @@ use weir_types::ClassName;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
 use crate::http::ndjson;
-use crate::http::route_builder::{Api, get};
-use crate::http::signature::Content;
 use crate::http::warned::Warned;
 use crate::{MAX_FOLLOWERS, Shared};
 
@@ -32,33 +29,14 @@ const DEFAULT_LINES: usize = 100;
 /// Interval at which a follower polls for new lines.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(crate) fn routes() -> Api {
-    let logs =
-        get(logs, "Get the log of a class as newline-delimited JSON").returns(Content::lines::<LogLine>());
-    Api::new().route("/extensions/{class}/logs", logs)
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct LogParams {
-    /// Number of recent lines to return first.
-    lines: Option<usize>,
-    /// Whether to keep streaming new lines.
-    #[serde(default)]
-    follow: bool,
-    /// Selects the log of the class's candidates, replays and dry runs.
-    #[serde(default)]
-    shadow: bool,
-}
-
 /// Returns log lines as newline-delimited JSON, oldest first.
 ///
 /// With `follow=true` the stream continues until either side closes it, with occasional keep-alive lines of
 /// spaces. A slow follower is disconnected once lines that it has not read are evicted.
-async fn logs(
+pub(super) async fn logs(
+    QueryParams(params): QueryParams<GetLog>,
     admin: Shared,
     class: ClassName,
-    QueryParams(params): QueryParams<LogParams>,
 ) -> ApiResult<Warned<Response>> {
     let lines = params.lines.unwrap_or(DEFAULT_LINES);
     let log = if params.shadow { candidate_log(class.as_str()) } else { class.to_string() };

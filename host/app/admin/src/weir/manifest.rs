@@ -6,6 +6,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
+use weir_model::routes::{ApplyManifest, DiffManifest, DownloadArtifact, ExportManifest};
 use weir_model::{Manifest, Plan};
 use weir_plan::manifest::{self, Drafted, Options, Wanted};
 use weir_state::{Needed, SharedState};
@@ -18,30 +19,9 @@ use crate::Shared;
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
+use crate::http::expect;
 use crate::http::extractors::QueryParams;
-use crate::http::route_builder::{Api, get, post};
-use crate::http::signature::Content;
 use crate::http::warned::Warned;
-
-const BODY: &str =
-    "a manifest; with X-Weir-Manifest-Bytes, the artifacts and then the tables whose size it gives follow it";
-
-pub(crate) fn routes() -> Api {
-    let export =
-        get(export, "Get the extensions, tables, bindings and lister that are managed through this API");
-    let diff =
-        post(diff, "Validate a manifest, and list what applying it would change").body::<Manifest>(BODY);
-    let apply = post(apply, "Validate a manifest and apply it").body::<Manifest>(BODY);
-    let artifact = get(artifact, "Download the active version of an uploaded class").returns(Content::Bytes);
-    Api::new()
-        .route(
-            "/manifest",
-            export.without(&["prune", "force", "count", "timeout", "preview", "strict", "allow-rejects"]),
-        )
-        .route("/manifest/diff", diff.without(&["preview", "strict", "allow-rejects", "running", "all"]))
-        .route("/manifest/apply", apply.without(&["running", "all"]))
-        .route("/extensions/{class}/artifact", artifact)
-}
 
 /// Checks the caller's rights, and catches up with other instances.
 async fn admit(options: &Options, access: &Access) -> ApiResult<()> {
@@ -59,10 +39,11 @@ async fn admit(options: &Options, access: &Access) -> ApiResult<()> {
     access.admin.refresh_or(explain).await
 }
 
-async fn export(
+pub(super) async fn export(
+    QueryParams(ExportManifest { tenant, running, all }): QueryParams<ExportManifest>,
     access: Access,
-    QueryParams(options): QueryParams<Options>,
 ) -> ApiResult<Warned<Json<Manifest>>> {
+    let options = Options { tenant, running, all, ..Options::default() };
     admit(&options, &access).await?;
     let reporter = access.admin.shared_state.as_ref().filter(|_| options.running).map(SharedState::instance);
     let warning = match reporter.map(|instance| (instance.name, instance.generation)) {
@@ -86,7 +67,11 @@ async fn export(
     Ok(Warned(Json(manifest), warnings.into_iter().flatten().reduce(|all, next| all + "; " + &next)))
 }
 
-async fn artifact(admin: Shared, class: ClassName) -> ApiResult<Response> {
+pub(super) async fn artifact(
+    _: QueryParams<DownloadArtifact>,
+    admin: Shared,
+    class: ClassName,
+) -> ApiResult<Response> {
     let missing = || ApiError::not_found(format!("{class} has no uploaded version"));
     let (sha256, _) = admin.extensions.upload_of(&class).ok_or_else(missing)?;
     let bytes = blocking(&admin, move |extensions| extensions.artifact(&sha256)).await?;
@@ -106,12 +91,15 @@ async fn draft(access: &Access, options: &Options, wanted: Wanted) -> ApiResult<
     Ok(drafted)
 }
 
-async fn diff(
+pub(super) async fn diff(
+    QueryParams(route): QueryParams<DiffManifest>,
     access: Access,
-    QueryParams(mut options): QueryParams<Options>,
+
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<Json<Plan>> {
+    let DiffManifest { tenant, prune, force, count, timeout } = route;
+    let mut options = Options { tenant, prune, force, count, timeout, ..Options::default() };
     admit(&options, &access).await?;
     options.check()?;
     let (wanted, permit) = request::read(&access, &options, &headers, body).await?;
@@ -119,6 +107,7 @@ async fn diff(
     let authenticator = &access.admin.authenticator;
     let with_warning = |mut plan: Plan| {
         plan.warnings.extend(access.admin.shared_state.as_ref().and_then(SharedState::warning_of_lost_peers));
+        plan.revision = revision(&plan);
         Json(plan)
     };
     if authenticator.is_enabled() && authenticator.is_read_only(&access.caller) {
@@ -134,12 +123,26 @@ async fn diff(
     Ok(with_warning(drafted.plan))
 }
 
-async fn apply(
+pub(super) async fn apply(
+    QueryParams(route): QueryParams<ApplyManifest>,
     access: Access,
-    QueryParams(options): QueryParams<Options>,
+
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<Changed<Json<Plan>>> {
+    let ApplyManifest { tenant, prune, force, count, timeout, preview, strict, allow_rejects, expect } =
+        route;
+    let options = Options {
+        tenant,
+        prune,
+        force,
+        count,
+        timeout,
+        preview,
+        strict,
+        allow_rejects,
+        ..Options::default()
+    };
     admit(&options, &access).await?;
     let (wanted, permit) = request::read(&access, &options, &headers, body).await?;
     let requester = access.requester();
@@ -153,7 +156,14 @@ async fn apply(
     let edit = move |proposal: &mut _| {
         // The upload's memory is in use until the edit is dropped.
         let _permit = &permit;
-        Ok(apply(proposal)?)
+        let (mut plan, recorder) = apply(proposal)?;
+        plan.revision = revision(&plan);
+        expect::check(&expect, "the difference from the manifest", &plan.revision)?;
+        Ok((plan, recorder))
     };
     Ok(change(&access, Intent::Commit, Subject::Bulk(needed), edit).await?.map(Json))
+}
+
+fn revision(plan: &Plan) -> String {
+    weir_registry::digest_of(serde_json::json!(plan.changes).to_string().as_bytes())
 }

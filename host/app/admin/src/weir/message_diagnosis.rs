@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use axum::Json;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use weir_filter::{ChainActivity, FilterRef};
 use weir_inspect::{Decision, Diagnosis, Reevaluation};
+use weir_model::routes::DiagnoseMessage;
 use weir_model::{FilterVerdict, MessageDiagnosis, TableRead};
 use weir_plan::tables::tenant_of;
 use weir_rocketmq::server::is_message_id as is_rocketmq_id;
@@ -17,51 +16,38 @@ use weir_types::{ClassName, Field, Key, TopicName};
 use super::quarantine::MessageId;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::QueryParams;
-use crate::http::route_builder::{Api, get};
+use crate::http::extractors::{QueryParams, parse};
 use crate::{Admin, Shared};
 
-pub(crate) fn routes() -> Api {
-    let methods = get(
-        diagnose,
-        "Get the delivery state of a message on a subscription, and the filter decisions about it",
-    );
-    Api::new().route("/message/why", methods)
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// A message on a subscription, or for a RocketMQ ID on a consumer group.
 struct DiagnosisParams {
     topic: TopicName,
     subscription: String,
-    /// A Pulsar or RocketMQ message ID. With a RocketMQ ID, `subscription` is a consumer group.
     message: String,
-    /// Whether to re-evaluate the message as a dry run.
-    #[serde(default)]
-    again: bool,
 }
 
-async fn diagnose(
+pub(super) async fn diagnose(
+    QueryParams(DiagnoseMessage { topic, subscription, message, again }): QueryParams<DiagnoseMessage>,
     admin: Shared,
     access: Access,
-    QueryParams(params): QueryParams<DiagnosisParams>,
 ) -> ApiResult<Json<MessageDiagnosis>> {
+    let params = DiagnosisParams { topic: parse("topic", &topic)?, subscription, message };
     let originals = access
         .require_originals(&params.topic)
         .await
         .and(access.require_any_subscription(&params.topic).await);
     let sees_originals = originals.is_ok();
-    if params.again {
+    if again {
         originals?;
     }
-    let mut diagnosis = find(&admin, &access, &params, params.again).await?;
+    let mut diagnosis = find(&admin, &access, &params, again).await?;
     // Another gateway may have decided, so the present verdict is all that this one can show.
     let lacks_decision = admin.backend().gateway().is_some()
         && diagnosis.decisions.is_empty()
         && diagnosis.stored
         && !diagnosis.filters.is_empty();
     if lacks_decision
-        && !params.again
+        && !again
         && sees_originals
         && !admin.authenticator.is_read_only(&access.caller)
         && let Ok(evaluated) = find(&admin, &access, &params, true).await
@@ -116,7 +102,7 @@ async fn find(
     params: &DiagnosisParams,
     reevaluate: bool,
 ) -> ApiResult<MessageDiagnosis> {
-    let DiagnosisParams { topic, subscription, message, .. } = params;
+    let DiagnosisParams { topic, subscription, message } = params;
     if is_rocketmq_id(message) {
         // RocketMQ topics are named as if they were in public/default, but belong to no tenant.
         access.require_owner(None).await?;

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use memchr::memmem::Finder;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use weir_filter::{MessageLocation, Viewable as _, Worker};
 use weir_inspect::{Replay, ReplayBatch, ToolError};
+use weir_model::routes::SearchMessages;
 use weir_model::{MessageSchema, StoredMessage, StoredMessages};
 use weir_plan::reader::Reader;
 use weir_plan::recent::{Item, MAX_BYTES, Scan, number, with_view};
@@ -19,62 +18,39 @@ use super::quarantine::MessageId;
 use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::QueryParams;
+use crate::http::extractors::{QueryParams, parse, parse_optional};
 use crate::http::properties;
-use crate::http::route_builder::{Api, get};
 
 const DEFAULT_COUNT: usize = 10;
 
 /// Memory that a property needs in addition to its text.
 const PROPERTY_OVERHEAD_BYTES: usize = 64;
 
-pub(crate) fn routes() -> Api {
-    let methods = get(search, "Get the most recent stored messages of a topic that match all conditions");
-    Api::new().route("/messages", methods)
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct SearchParams {
-    topic: TopicName,
-    count: Option<usize>,
-    /// The ID of one message, or of a batch.
-    #[schemars(with = "Option<String>")]
-    message: Option<MessageId>,
-    key: Option<String>,
-    /// In the form `key=value,key=value`.
-    #[serde(default)]
-    properties: String,
-    /// Text that the payload contains.
-    #[serde(default)]
-    payload: String,
-    /// A role whose required bindings apply, in addition to the caller's.
-    #[serde(rename = "as")]
-    role: Option<String>,
-}
-
-async fn search(
+pub(super) async fn search(
+    QueryParams(params): QueryParams<SearchMessages>,
     admin: Shared,
     access: Access,
-    QueryParams(params): QueryParams<SearchParams>,
 ) -> ApiResult<Json<StoredMessages>> {
+    let topic: TopicName = parse("topic", &params.topic)?;
+    let message: Option<MessageId> = parse_optional("message", params.message.as_deref())?;
     let count = params.count.unwrap_or(DEFAULT_COUNT);
     let search = Search {
         key: params.key,
-        properties: properties::parse(&params.properties).map_err(ApiError::bad_request)?,
-        payload: Finder::new(&params.payload).into_owned(),
+        properties: properties::parse(&params.properties.unwrap_or_default())
+            .map_err(ApiError::bad_request)?,
+        payload: Finder::new(&params.payload.unwrap_or_default()).into_owned(),
         count,
-        index: params.message.as_ref().and_then(|id| id.index),
+        index: message.as_ref().and_then(|id| id.index),
     };
-    let topics = match &params.message {
+    let topics = match &message {
         Some(id) => {
-            vec![id.topic_among(&params.topic, admin.backend().partition_count(&params.topic).await?)?]
+            vec![id.topic_among(&topic, admin.backend().partition_count(&topic).await?)?]
         }
-        None => admin.backend().partitions(&params.topic).await?,
+        None => admin.backend().partitions(&topic).await?,
     };
     let reader = Reader { as_role: params.role, ..Reader::new(access.requester()) };
-    let required = reader.policy(&params.topic).await?.names().map(ToString::to_string).collect();
-    let scan = Scan { topics, count, entry: params.message.map(|id| id.position), reader: Some(reader) };
+    let required = reader.policy(&topic).await?.names().map(ToString::to_string).collect();
+    let scan = Scan { topics, count, entry: message.map(|id| id.position), reader: Some(reader) };
     let mut recent = scan.run(&admin.instance(), move |_, batch| search.select(batch)).await?;
     let mut response = with_schemas(recent.take());
     (response.scanned, response.unreadable, response.stopped) =

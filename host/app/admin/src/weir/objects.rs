@@ -4,20 +4,14 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use weir_model::AuditRecord;
+use weir_model::routes::ClaimObjects;
 
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::NoBody;
-use crate::http::route_builder::{Api, post};
+use crate::http::extractors::{NoBody, QueryParams};
 
-pub(crate) fn routes() -> Api {
-    let claim =
-        post(claim, "Let a restored or moved data directory delete the objects that were offloaded before");
-    Api::new().route("/objects/claim", claim)
-}
-
-async fn claim(access: Access, _: NoBody) -> ApiResult<StatusCode> {
+pub(super) async fn claim(_: QueryParams<ClaimObjects>, access: Access, _: NoBody) -> ApiResult<StatusCode> {
     let broker = access.admin.backend().embedded().map(Arc::clone);
     let broker = broker.ok_or_else(|| ApiError::conflict("a gateway offloads nothing"))?;
     let announced = access.announce("objects.claim", AuditRecord::default()).await?;

@@ -3,12 +3,12 @@
 use std::time::{Duration, SystemTime};
 
 use axum::http::StatusCode;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tokio::time::timeout;
 use weir_filter::binding::check_rocketmq_topic;
 use weir_filter::control::{Control, Pause, Subscriber, subscriber};
 use weir_filter::{Bindings, Target, tenant_of_target};
+use weir_model::route::{Expect, NO_REVISION};
+use weir_model::routes::{PauseDelivery, ResumeDelivery};
 use weir_model::{AuditRecord, timestamp};
 use weir_types::{Domain, TopicName};
 
@@ -17,8 +17,8 @@ use super::subscription_tools::find;
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::{NoBody, QueryParams};
-use crate::http::route_builder::{Api, post};
+use crate::http::expect;
+use crate::http::extractors::{NoBody, QueryParams, parse_optional};
 
 /// Maximum number of paused subscriptions and groups.
 const MAX_PAUSES: usize = 10_000;
@@ -26,42 +26,28 @@ const MAX_PAUSES: usize = 10_000;
 /// Time for which a pause waits for the cluster. It must also work while that does not.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) fn routes() -> Api {
-    Api::new()
-        .route(
-            "/subscriptions/pause",
-            post(pause, "Stop delivery to a subscription or RocketMQ group, and keep its backlog"),
-        )
-        .route("/subscriptions/resume", post(resume, "End the pause of a subscription or RocketMQ group"))
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Selector {
-    topic: Option<TopicName>,
-    subscription: Option<String>,
-    /// RocketMQ `topic@group`, instead of the other two.
-    group: Option<String>,
-}
-
-impl Selector {
-    fn subscriber(self) -> ApiResult<Subscriber> {
-        match (self.topic, self.subscription, self.group) {
-            (Some(topic), ..) if topic.partition().is_some() => Err(ApiError::bad_request(format!(
-                "{topic} is a single partition; name {}, because a pause covers all partitions",
-                topic.base()
-            ))),
-            (Some(topic), Some(name), None) => Ok(subscriber(&topic, &name)),
-            (None, None, Some(group)) => match group.split_once('@') {
-                Some((topic, name)) if !topic.is_empty() && !name.is_empty() => {
-                    check_rocketmq_topic(topic).map_err(ApiError::bad_request)?;
-                    Ok((Target::Group(group), String::new()))
-                }
-                _ => Err(ApiError::bad_request(format!("expected TOPIC@GROUP, but got {group:?}"))),
-            },
-            _ => Err(ApiError::bad_request("name either a topic and a subscription, or a RocketMQ group")),
-        }
+fn select(topic: Option<&str>, subscription: Option<String>, group: Option<String>) -> ApiResult<Subscriber> {
+    match (parse_optional::<TopicName>("topic", topic)?, subscription, group) {
+        (Some(topic), ..) if topic.partition().is_some() => Err(ApiError::bad_request(format!(
+            "{topic} is a single partition; name {}, because a pause covers all partitions",
+            topic.base()
+        ))),
+        (Some(topic), Some(name), None) => Ok(subscriber(&topic, &name)),
+        (None, None, Some(group)) => match group.split_once('@') {
+            Some((topic, name)) if !topic.is_empty() && !name.is_empty() => {
+                check_rocketmq_topic(topic).map_err(ApiError::bad_request)?;
+                Ok((Target::Group(group), String::new()))
+            }
+            _ => Err(ApiError::bad_request(format!("expected TOPIC@GROUP, but got {group:?}"))),
+        },
+        _ => Err(ApiError::bad_request("name either a topic and a subscription, or a RocketMQ group")),
     }
+}
+
+/// The revision of a pause is the time at which it began.
+fn check_expected(expect: &Expect, control: &Control) -> ApiResult<()> {
+    let revision = control.pause.as_ref().map_or(NO_REVISION.to_owned(), |pause| pause.since.to_string());
+    expect::check(expect, "the pause", &revision)
 }
 
 /// Returns the start of an audit record about a subscriber.
@@ -76,12 +62,13 @@ pub(super) fn record_of((target, name): &Subscriber) -> AuditRecord {
     AuditRecord { target, tenant, detail, ..AuditRecord::default() }
 }
 
-async fn pause(
+pub(super) async fn pause(
+    QueryParams(PauseDelivery { topic, subscription, group, expect }): QueryParams<PauseDelivery>,
     access: Access,
-    QueryParams(selector): QueryParams<Selector>,
+
     _: NoBody,
 ) -> ApiResult<Changed<StatusCode>> {
-    let (admin, subscriber) = (&access.admin, selector.subscriber()?);
+    let (admin, subscriber) = (&access.admin, select(topic.as_deref(), subscription, group)?);
     let unchecked = match timeout(CLUSTER_TIMEOUT, check(admin, &subscriber)).await {
         Ok(Err(error)) if error.status.is_client_error() => return Err(error),
         Ok(result) => result.err().map(|error| error.reason),
@@ -92,6 +79,7 @@ async fn pause(
     let (caller, key) = (access.clone(), subscriber.clone());
     let edit = move |state: &Bindings| {
         let mut control = state.control(key.clone());
+        check_expected(&expect, &control)?;
         let is_new = control.pause.is_none();
         if is_new && state.controls().len() >= MAX_PAUSES {
             return Err(ApiError::conflict(format!(
@@ -134,13 +122,14 @@ async fn check(admin: &Admin, (target, name): &Subscriber) -> ApiResult<()> {
     }
 }
 
-async fn resume(
+pub(super) async fn resume(
+    QueryParams(ResumeDelivery { topic, subscription, group, expect }): QueryParams<ResumeDelivery>,
     access: Access,
-    QueryParams(selector): QueryParams<Selector>,
+
     _: NoBody,
 ) -> ApiResult<Changed<StatusCode>> {
-    let (admin, subscriber) = (&access.admin, selector.subscriber()?);
-    let mut changed = end(&access, subscriber.clone()).await?;
+    let (admin, subscriber) = (&access.admin, select(topic.as_deref(), subscription, group)?);
+    let mut changed = end(&access, subscriber.clone(), expect).await?;
     if let (Target::Topic(topic), name) = &subscriber
         && let Some(source) = admin.bindings.paused_source(topic, name)
     {
@@ -159,10 +148,11 @@ async fn resume(
 }
 
 /// Ends a pause, and returns whether there was one.
-async fn end(access: &Access, subscriber: Subscriber) -> ApiResult<Changed<bool>> {
+async fn end(access: &Access, subscriber: Subscriber, expect: Expect) -> ApiResult<Changed<bool>> {
     let caller = access.clone();
     let edit = move |state: &Bindings| {
         let control = state.control(subscriber.clone());
+        check_expected(&expect, &control)?;
         let record =
             control.pause.is_some().then(|| caller.announcer("subscription.resume", record_of(&subscriber)));
         Ok((vec![Control { pause: None, ..control }], record.is_some(), record))
@@ -178,7 +168,7 @@ pub(super) async fn end_after_deletion(access: &Access, subscriber: Subscriber) 
     if control.pause.is_none() {
         return Ok(None);
     }
-    let changed = end(access, subscriber).await.map_err(|mut error| {
+    let changed = end(access, subscriber, None).await.map_err(|mut error| {
         error.reason = format!(
             "the subscription is deleted, but its pause stays: {}; run {}",
             error.reason,

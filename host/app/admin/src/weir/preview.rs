@@ -1,17 +1,16 @@
 //! Admin routes that preview a change of bindings without making it.
 
 use axum::Json;
-use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_filter::{BindingRequest, Change};
-use weir_model::{BindingPreview, ChangePreview};
+use weir_model::routes::{CheckBinding, DiffBindings, PreviewBinding};
+use weir_model::{BindingId, BindingPreview, ChangePreview};
 use weir_plan::preview::{self, PreviewParams};
 
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{QueryParams, RequestBody, from_json};
-use crate::http::route_builder::{Api, post};
-use crate::weir::bindings::{self, BindingSelector};
+use crate::weir::bindings;
 
 /// The default time of a dry run, and the time of a check. Their clients do not wait for a full preview.
 const DRY_RUN_SECONDS: u64 = 25;
@@ -24,28 +23,19 @@ pub(super) const COMPARING: &str = "comparing recent messages";
 
 const BODY: &str = "bindings to set and to remove";
 
-pub(crate) fn routes() -> Api {
-    let diff = post(diff, "Preview what setting and removing bindings would do to each subscription");
-    let dry_run = post(dry_run, "Evaluate recent messages with a binding, without setting it");
-    let check = post(check, "List likely mistakes in a binding, without setting it");
-    Api::new()
-        .route("/bindings/diff", diff.body::<Edits>(BODY))
-        .route("/bindings/preview", dry_run.body::<BindingRequest>("a binding"))
-        .route("/bindings/check", check.body::<BindingRequest>("a binding"))
-}
-
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Edits {
     #[serde(default)]
     bindings: Vec<BindingRequest>,
     #[serde(default)]
-    remove: Vec<BindingSelector>,
+    remove: Vec<BindingId>,
 }
 
-async fn diff(
+pub(super) async fn diff(
+    QueryParams(DiffBindings { count, timeout }): QueryParams<DiffBindings>,
     access: Access,
-    QueryParams(params): QueryParams<PreviewParams>,
+
     RequestBody(body): RequestBody,
 ) -> ApiResult<Json<ChangePreview>> {
     let (edits, mut changes) = (from_json::<Edits>(&body, BODY)?, Vec::new());
@@ -56,8 +46,8 @@ async fn diff(
     }
     // Another instance may just have changed something. Without the store, the preview is of the last known state.
     drop(access.admin.refresh().await);
-    for selector in edits.remove {
-        let change = selector.removal(&access).await?;
+    for id in edits.remove {
+        let change = Change::remove(bindings::owned_id(&access, id).await?);
         if access.admin.bindings.find(&change.id).is_none() {
             return Err(ApiError::not_found(format!("no such binding for {}", change.id)));
         }
@@ -70,10 +60,14 @@ async fn diff(
         changes.push(Change::set(binding));
     }
     access.peer.activity.enter(COMPARING);
-    Ok(Json(preview::of_bindings(&access.requester(), changes, params).await?))
+    Ok(Json(preview::of_bindings(&access.requester(), changes, PreviewParams { count, timeout }).await?))
 }
 
-async fn check(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<Vec<String>>> {
+pub(super) async fn check(
+    _: QueryParams<CheckBinding>,
+    access: Access,
+    RequestBody(body): RequestBody,
+) -> ApiResult<Json<Vec<String>>> {
     let change = Change::set(bindings::read(&access, &body).await?);
     access.peer.activity.enter(COMPARING);
     let found = preview::of_bindings(
@@ -85,13 +79,14 @@ async fn check(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json
     Ok(Json(found.objections().cloned().collect()))
 }
 
-async fn dry_run(
+pub(super) async fn dry_run(
+    QueryParams(PreviewBinding { count, timeout }): QueryParams<PreviewBinding>,
     access: Access,
-    QueryParams(mut params): QueryParams<PreviewParams>,
+
     RequestBody(body): RequestBody,
 ) -> ApiResult<Json<BindingPreview>> {
     let binding = bindings::read(&access, &body).await?;
-    params.timeout.get_or_insert(DRY_RUN_SECONDS);
+    let params = PreviewParams { count, timeout: timeout.or(Some(DRY_RUN_SECONDS)) };
     access.peer.activity.enter(COMPARING);
     Ok(Json(preview::dry_run(&access.requester(), binding, params).await?))
 }

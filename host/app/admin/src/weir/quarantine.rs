@@ -3,24 +3,26 @@
 mod embedded;
 mod gateway;
 mod id;
+mod selection;
 
 use axum::Json;
 use futures_util::future::BoxFuture;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use weir_broker::MAX_QUARANTINE_PAGE;
 use weir_inspect::Replay;
-use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
+use weir_model::routes::{
+    CountQuarantine, DropQuarantined, GetQuarantined, ListQuarantine, ReleaseQuarantined,
+};
+use weir_model::{QuarantineChanged, QuarantinePage, QuarantineSummary, QuarantinedMessage};
 use weir_types::TopicName;
 
 pub(crate) use self::embedded::topic_of_message;
 pub(crate) use self::id::MessageId;
 use self::id::PageCursor;
+use self::selection::{Selected, Selection};
 use super::message_search::read_one;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::QueryParams;
-use crate::http::route_builder::{Api, get, post};
+use crate::http::extractors::{QueryParams, parse, parse_optional};
 use crate::{Admin, Shared};
 
 /// A message that is not decoded yet. If it can be, also a replay of its entry, and its index there.
@@ -28,7 +30,7 @@ type Shown = (QuarantinedMessage, Option<(Replay, u32)>);
 
 /// The quarantine of one mode.
 pub(crate) trait Quarantine: Send + Sync {
-    /// Lists a page of `page_size` messages across all partitions, for one subscription or for all.
+    /// Lists up to `page_size` messages across all partitions, for one subscription or for all.
     fn list(&self, params: ListParams, page_size: usize) -> BoxFuture<'_, ApiResult<QuarantinePage>>;
 
     fn show<'a>(&'a self, admin: &'a Admin, params: ShowParams) -> BoxFuture<'a, ApiResult<Shown>>;
@@ -37,114 +39,64 @@ pub(crate) trait Quarantine: Send + Sync {
     fn release<'a>(
         &'a self,
         access: &'a Access,
-        params: &'a SelectParams,
+        selection: &'a Selection,
         options: ReleaseOptions,
     ) -> BoxFuture<'a, ApiResult<QuarantineChanged>>;
 
-    /// Returns the number of messages that were dropped.
-    fn discard<'a>(&'a self, params: &'a SelectParams) -> BoxFuture<'a, ApiResult<u64>>;
+    fn discard<'a>(
+        &'a self,
+        admin: &'a Admin,
+        selection: &'a Selection,
+    ) -> BoxFuture<'a, ApiResult<QuarantineChanged>>;
 
     /// Describes the messages that a subscription's count includes.
     fn counted(&self) -> &'static str;
 }
 
-pub(crate) fn routes() -> Api {
-    let list = get(list, "List quarantined messages");
-    let show = get(show, "Get a quarantined message with its content");
-    Api::new()
-        .route("/quarantine", list)
-        .route("/quarantine/message", show)
-        .route(
-            "/quarantine/release",
-            post(release, "Release quarantined messages for re-evaluation, or to a topic"),
-        )
-        .route(
-            "/quarantine/drop",
-            post(drop_messages, "Drop quarantined messages by acknowledging them permanently"),
-        )
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct ListParams {
     topic: TopicName,
     subscription: Option<String>,
-    /// The `next` cursor of the previous page.
-    #[schemars(with = "Option<String>")]
     after: Option<PageCursor>,
-    limit: Option<usize>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct ShowParams {
     topic: TopicName,
     subscription: String,
-    #[schemars(with = "String")]
     message: MessageId,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct SelectParams {
-    topic: TopicName,
-    subscription: String,
-    #[schemars(with = "Option<String>")]
-    message: Option<MessageId>,
-    #[serde(default)]
-    all: bool,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct ReleaseParams {
-    topic: TopicName,
-    subscription: String,
-    #[schemars(with = "Option<String>")]
-    message: Option<MessageId>,
-    #[serde(default)]
-    all: bool,
-    /// The topic to which a gateway publishes copies, instead of returning the messages to their subscription.
-    to: Option<TopicName>,
-    /// Allows `to` to be the topic that they came from, or to lack its required bindings.
-    #[serde(default)]
-    force: bool,
-    /// Releases even if the rewound backlog exceeds a quota of the cluster.
-    #[serde(default, rename = "ignore-quota")]
-    ignore_quota: bool,
-}
-
-/// See [`ReleaseParams`].
+/// See [`ReleaseQuarantined`].
 pub(crate) struct ReleaseOptions {
     to: Option<TopicName>,
     force: bool,
     ignore_quota: bool,
 }
 
-impl SelectParams {
-    /// Returns the selected message, or `None` for all.
-    fn message(&self) -> ApiResult<Option<&MessageId>> {
-        match (&self.message, self.all) {
-            (Some(_), true) => Err(ApiError::bad_request("message and all=true are mutually exclusive")),
-            (None, false) => Err(ApiError::bad_request("either message or all=true is required")),
-            (message, _) => Ok(message.as_ref()),
-        }
-    }
-}
-
-async fn list(
+pub(super) async fn list(
+    QueryParams(ListQuarantine { topic, subscription, after, limit }): QueryParams<ListQuarantine>,
     admin: Shared,
-    QueryParams(params): QueryParams<ListParams>,
 ) -> ApiResult<Json<QuarantinePage>> {
-    let page_size = params.limit.unwrap_or(MAX_QUARANTINE_PAGE).clamp(1, MAX_QUARANTINE_PAGE);
+    let after = parse_optional("after", after.as_deref())?;
+    let params = ListParams { topic: parse("topic", &topic)?, subscription, after };
+    let page_size = limit.unwrap_or(MAX_QUARANTINE_PAGE).clamp(1, MAX_QUARANTINE_PAGE);
     admin.backend().quarantine().list(params, page_size).await.map(Json)
 }
 
-async fn show(
+pub(super) async fn count(
+    QueryParams(CountQuarantine { topic, subscription, message }): QueryParams<CountQuarantine>,
+    admin: Shared,
+) -> ApiResult<Json<QuarantineSummary>> {
+    let selection = Selection::new(&topic, subscription, message.as_deref(), message.is_none())?;
+    selection.summary(&admin).await.map(Json)
+}
+
+pub(super) async fn show(
+    QueryParams(GetQuarantined { topic, subscription, message }): QueryParams<GetQuarantined>,
     admin: Shared,
     access: Access,
-    QueryParams(params): QueryParams<ShowParams>,
 ) -> ApiResult<Json<QuarantinedMessage>> {
+    let params =
+        ShowParams { topic: parse("topic", &topic)?, subscription, message: parse("message", &message)? };
     access.require_originals(&params.topic).await?;
     let refusal = access.requester().refusal_of_copies(&params.topic).await?;
     let (mut message, source) = admin.backend().quarantine().show(&admin, params).await?;
@@ -165,31 +117,28 @@ async fn show(
     }
 }
 
-async fn release(
+pub(super) async fn release(
+    QueryParams(route): QueryParams<ReleaseQuarantined>,
     access: Access,
-    QueryParams(params): QueryParams<ReleaseParams>,
 ) -> ApiResult<Json<QuarantineChanged>> {
-    let ReleaseParams { topic, subscription, message, all, to, force, ignore_quota } = params;
+    let ReleaseQuarantined { topic, subscription, message, all, to, force, ignore_quota, expect } = route;
+    let selection = Selection::new(&topic, subscription, message.as_deref(), all)?;
     if force && to.is_none() {
         return Err(ApiError::bad_request("force=true applies only with to=TOPIC"));
     }
+    let options = ReleaseOptions { to: parse_optional("to", to.as_deref())?, force, ignore_quota };
     if to.is_some() {
-        access.require_originals(&topic).await?;
+        access.require_originals(&selection.topic).await?;
     }
-    let params = SelectParams { topic, subscription, message, all };
-    access
-        .admin
-        .backend()
-        .quarantine()
-        .release(&access, &params, ReleaseOptions { to, force, ignore_quota })
-        .await
-        .map(Json)
+    let selection = selection.narrow(&access.admin, &expect).await?;
+    access.admin.backend().quarantine().release(&access, &selection, options).await.map(Json)
 }
 
-async fn drop_messages(
+pub(super) async fn drop_messages(
+    QueryParams(DropQuarantined { topic, subscription, message, all, expect }): QueryParams<DropQuarantined>,
     admin: Shared,
-    QueryParams(params): QueryParams<SelectParams>,
 ) -> ApiResult<Json<QuarantineChanged>> {
-    let messages = admin.backend().quarantine().discard(&params).await?;
-    Ok(Json(QuarantineChanged { messages, warnings: Vec::new() }))
+    let selection =
+        Selection::new(&topic, subscription, message.as_deref(), all)?.narrow(&admin, &expect).await?;
+    admin.backend().quarantine().discard(&admin, &selection).await.map(Json)
 }

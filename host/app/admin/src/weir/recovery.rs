@@ -19,9 +19,9 @@ pub(crate) async fn with_recovery<T>(
     recover: bool,
 ) -> RollbackResponse<T> {
     access.peer.activity.enter("finding the messages that subscriptions have missed");
+    let unconfirmed = restored.unconfirmed.clone();
     let mut recovery =
-        after_rollback(&access.requester(), undone, restored.unconfirmed.clone(), recover).await?;
-    recovery.unchanged = is_unchanged;
+        after_rollback(&access.requester(), undone, unconfirmed, is_unchanged, recover).await?;
     screen(access, &mut recovery);
     Ok(restored.map(|restored| Json(Rollback { restored, recovery })))
 }

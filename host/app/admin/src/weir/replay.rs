@@ -11,7 +11,6 @@ use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
-use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -20,6 +19,7 @@ use tracing::info;
 use weir_filter::ShadowReplay;
 use weir_inspect::{Replay, Start};
 use weir_model::ReplayEvent;
+use weir_model::routes::ReplayMessages;
 use weir_plan::ownership::check_use;
 use weir_plan::reader::Reader;
 use weir_registry::Candidate;
@@ -30,7 +30,7 @@ use super::upload::read_upload;
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::QueryParams;
+use crate::http::extractors::{QueryParams, parse_optional};
 use crate::http::listener::Peer;
 use crate::http::ndjson::{self, KEEP_ALIVE_BYTES, line};
 use crate::{Admin, MAX_REPLAYS, Shared};
@@ -47,20 +47,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which a throttled replay checks for cancellation.
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct ReplayParams {
-    topic: String,
-    /// Subscription whose binding supplies the class configuration, and whose name the messages are evaluated
-    /// under.
-    subscription: Option<String>,
-    /// `earliest`, a message ID, or milliseconds since the Unix epoch.
-    #[serde(default)]
-    #[schemars(with = "String")]
-    from: StartPosition,
-    count: Option<u64>,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
@@ -118,14 +104,16 @@ struct ReplayTask {
 ///
 /// The response is newline-delimited JSON: a `difference` for each message whose verdicts differ, periodic
 /// `judged` progress lines, and finally either `diff` with the reason for ending, or `error`.
-pub(crate) async fn replay(
+pub(super) async fn replay(
+    QueryParams(params): QueryParams<ReplayMessages>,
     admin: Shared,
     class: ClassName,
     access: Access,
-    QueryParams(params): QueryParams<ReplayParams>,
+
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<Response> {
+    let from: StartPosition = parse_optional("from", params.from.as_deref())?.unwrap_or_default();
     let name = TopicName::new(&params.topic)?;
     check_use(&class, Some(name.namespace().tenant()))?;
     access.admit_upload()?;
@@ -136,11 +124,8 @@ pub(crate) async fn replay(
     let restriction = Reader::new(access.requester()).through([&class]).chain(&name).await?;
     let candidate = candidate(&admin, &class, access.peer, &headers, body).await?;
     let config = binding_config(&admin, &name, params.subscription.as_deref(), &class)?;
-    let replay = admin
-        .backend()
-        .replay(&name, params.subscription.as_deref(), params.from.0)
-        .await?
-        .restricted(restriction);
+    let replay =
+        admin.backend().replay(&name, params.subscription.as_deref(), from.0).await?.restricted(restriction);
     let share = admin.options.replay_share.0;
     // This may configure an extension, which can block for up to its deadline.
     let evaluator =

@@ -7,72 +7,36 @@ use std::time::SystemTime;
 use axum::Json;
 use axum::http::StatusCode;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use weir_inspect::{Start, ToolError};
+use weir_model::routes::{RecoverSubscription, RewindSubscription};
 use weir_model::{ErrorCode, Recovery, Rewind, timestamp};
 use weir_plan::Instance;
 use weir_plan::recovery::{
-    MissedSince, RewindCheck, RewindRecord, check_full_rewind, describe_missing, publish_time,
+    MissedSince, RewindCheck, RewindRecord, check_full_rewind, describe_missing, publish_time, record_move,
     recover_by_hand,
 };
 use weir_types::{Domain, MessagePosition, Position, SeekTo, TopicName};
 
 use super::quarantine::MessageId;
 use super::recovery::screen;
-use super::subscription_tools::{CONCURRENT_PARTITIONS, apply, find};
+use super::subscription_tools::{CONCURRENT_PARTITIONS, apply, check_expected, find};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::{NoBody, QueryParams};
-use crate::http::route_builder::{Api, post};
+use crate::http::extractors::{self, NoBody, QueryParams};
 use crate::http::warned::Warned;
 
 /// Number of partitions that a warning describes.
 const MAX_DESCRIBED: usize = 4;
 
-pub(crate) fn routes() -> Api {
-    let rewind = post(rewind, "Move a subscription to earliest, latest, a time or a message id");
-    let recover = post(recover, "Return the messages that a subscription has missed since a time");
-    Api::new().route("/subscriptions/rewind", rewind).route("/subscriptions/recover", recover)
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct RewindParams {
-    topic: TopicName,
-    subscription: String,
-    /// `earliest`, `latest`, milliseconds since the Unix epoch, or message IDs of different partitions, separated by commas.
-    position: String,
-    #[serde(default)]
-    force: bool,
-    /// Answers 412 after the move if a cumulative acknowledgement may undo it.
-    #[serde(default)]
-    verify: bool,
-    /// Moves it even if its backlog then exceeds a quota of the cluster.
-    #[serde(default, rename = "ignore-quota")]
-    ignore_quota: bool,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-struct RecoverParams {
-    topic: TopicName,
-    subscription: String,
-    /// In milliseconds since the Unix epoch. What consumers have acknowledged since then is skipped.
-    since: u64,
-    /// Where to start, as for a rewind. Any other partition starts at the messages published at `since`, or at an older
-    /// backlog that a change since then has recorded.
-    position: Option<String>,
-    /// Starts even if the backlog then exceeds a quota of the cluster.
-    #[serde(default)]
-    ignore_quota: bool,
-}
-
-async fn recover(
+pub(super) async fn recover(
+    QueryParams(params): QueryParams<RecoverSubscription>,
     access: Access,
-    QueryParams(params): QueryParams<RecoverParams>,
+
     _: NoBody,
 ) -> ApiResult<Json<Recovery>> {
-    let RecoverParams { topic, subscription, since, position, ignore_quota } = params;
+    let RecoverSubscription { topic, subscription, since, position, ignore_quota, expect } = params;
+    let topic: TopicName = extractors::parse("topic", &topic)?;
+    check_expected(&access.admin, &expect, &topic, &subscription).await?;
     if topic.domain() != Domain::Persistent {
         return Err(ApiError::conflict(format!("{topic} is non-persistent and stores no messages")));
     }
@@ -104,13 +68,16 @@ async fn recover(
     Ok(Json(recovery))
 }
 
-async fn rewind(
+pub(super) async fn rewind(
+    QueryParams(params): QueryParams<RewindSubscription>,
     access: Access,
-    QueryParams(params): QueryParams<RewindParams>,
+
     _: NoBody,
 ) -> ApiResult<Warned<StatusCode>> {
-    let RewindParams { topic, subscription, position, .. } = &params;
-    let (admin, instance) = (&access.admin, access.admin.instance());
+    let RewindSubscription { topic, subscription, position, expect, .. } = &params;
+    let (admin, instance, topic) =
+        (&access.admin, access.admin.instance(), &extractors::parse("topic", topic)?);
+    check_expected(admin, expect, topic, subscription).await?;
     let moves = parse(topic, admin.backend().partitions(topic).await?, position)?;
     let partitions = Vec::from_iter(moves.keys().cloned());
     find(admin, &partitions, subscription).await?;
@@ -131,6 +98,7 @@ async fn rewind(
     let detail = format!("subscription {subscription:?}, to {position}");
     let status = apply(&access, "subscription.rewind", topic, detail, changes).await?;
     record.finish(&instance).await;
+    record_move(&instance, topic, subscription).await;
     if let Some(verification) = verification
         && let Some(left) = verification.finish(&instance).await?
     {
@@ -208,7 +176,7 @@ struct Gap {
 /// Refuses a move that would skip messages. Returns which of the requested ones may no longer be stored.
 async fn check(
     instance: &Instance,
-    params: &RewindParams,
+    params: &RewindSubscription,
     partition: &TopicName,
     to: SeekTo,
 ) -> ApiResult<Option<Gap>> {

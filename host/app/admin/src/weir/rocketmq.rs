@@ -4,30 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use weir_broker::queues::{QueueTopic, Queues};
+use weir_model::routes::ListRocketmqTopics;
 use weir_model::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
 
 use crate::Shared;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
-use crate::http::route_builder::{Api, get};
 
-pub(crate) fn routes() -> Api {
-    let topics = get(topics, "List RocketMQ topics with their queues and consumer group offsets");
-    Api::new().route("/rocketmq/topics", topics)
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct TopicParams {
-    topic: Option<String>,
-}
-
-async fn topics(
+pub(super) async fn topics(
+    QueryParams(params): QueryParams<ListRocketmqTopics>,
     admin: Shared,
-    QueryParams(params): QueryParams<TopicParams>,
 ) -> ApiResult<Json<Vec<RocketmqTopic>>> {
     let queues = Arc::clone(&admin.queues);
     // Use a blocking thread: there may be 100,000 topics and a million offsets.

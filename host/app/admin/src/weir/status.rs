@@ -8,15 +8,13 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use weir_listing::ListError;
 use weir_model::ErrorCode;
+use weir_model::route::NoContent;
+use weir_model::routes::GetReadiness;
 use weir_state::SharedState;
 
-use crate::http::route_builder::{Api, get};
+use crate::http::declared::Answers;
+use crate::http::extractors::QueryParams;
 use crate::{Admin, Shared};
-
-pub(crate) fn routes() -> Api {
-    let ready = get(ready, "Check readiness; returns the reason if not ready");
-    Api::new().route("/ready", ready.statuses(&[StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE]))
-}
 
 /// Whether weir is ready, and the reason if it is not.
 #[derive(Serialize, JsonSchema)]
@@ -26,10 +24,12 @@ pub(crate) struct Readiness {
     reason: Option<String>,
 }
 
+impl Answers<NoContent> for Json<Readiness> {}
+
 /// Returns 200 if weir is ready for clients. Returns 503 with a reason during startup (see
 /// [`startup_gate`](crate::http::startup_gate)), during shutdown, without a usable shared state, while the store is
 /// not writable, while no broker answers a gateway, and until topic listing has first been available.
-async fn ready(admin: Shared) -> (StatusCode, Json<Readiness>) {
+pub(super) async fn ready(_: QueryParams<GetReadiness>, admin: Shared) -> (StatusCode, Json<Readiness>) {
     match unready_reason(&admin).await {
         None => (StatusCode::OK, Json(Readiness { ready: true, reason: None })),
         Some(reason) => not_ready(&reason),
@@ -58,7 +58,9 @@ pub(crate) async fn unready_reason(admin: &Admin) -> Option<String> {
     if let Some(paused) = admin.records.paused() {
         return Some(paused.to_string());
     }
-    if let Some(reason) = admin.backend().unready_reason().await {
+    if let Some(gateway) = admin.backend().gateway()
+        && let Some(reason) = gateway.cluster_error().await
+    {
         return Some(reason);
     }
     // Named topics need no listing, and a later failure of the lister usually strikes all instances at once.

@@ -7,12 +7,15 @@ use axum::Json;
 use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
 use weir_filter::control::subscriber;
 use weir_inspect::{ConsumerStats, ToolError};
 use weir_model::ErrorCode;
 use weir_model::SubscriptionSummary;
+use weir_model::route::Expect;
+use weir_model::routes::{AssignSubscription, DeleteSubscription, ListSubscriptions};
+use weir_plan::recovery::last_move;
 use weir_types::{Domain, TopicName};
 
 use super::attention::{self, Attention, AttentionKind};
@@ -20,9 +23,10 @@ use super::{audit, pause};
 use crate::Admin;
 use crate::console::chain::ChainView;
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::{NoBody, QueryParams};
-use crate::http::route_builder::{Api, get, post};
+use crate::http::expect;
+use crate::http::extractors::{NoBody, QueryParams, parse};
 use crate::http::warned::Warned;
 use crate::pulsar::lookup::combine_results;
 
@@ -35,38 +39,9 @@ const MAX_LISTED_CONSUMERS: usize = 1000;
 /// Time allowed for reading the recorded roles. A list must work while the shared state is down.
 const ROLES_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) fn routes() -> Api {
-    let methods = get(list, "List the subscriptions of a topic, with their backlogs and filters")
-        .delete(delete, "Delete a subscription from all partitions, and end its pause");
-    Api::new().route("/subscriptions", methods).route(
-        "/subscriptions/assign",
-        post(assign, "Make a subscription serve a role, and those that required bindings treat alike"),
-    )
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct ListParams {
-    topic: TopicName,
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct DeleteParams {
-    topic: TopicName,
-    subscription: String,
-    #[serde(default)]
-    force: bool,
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct AssignParams {
-    topic: TopicName,
-    subscription: String,
-    role: String,
-}
-
 /// A subscription with its filter chain.
 #[derive(Default, Serialize, JsonSchema)]
-struct SubscriptionRow {
+pub(super) struct SubscriptionRow {
     #[serde(flatten)]
     summary: SubscriptionSummary,
     /// Messages in quarantine. Null on a gateway.
@@ -75,6 +50,8 @@ struct SubscriptionRow {
     /// The first consumers.
     connected: Vec<Connected>,
 }
+
+impl Answers<Vec<SubscriptionSummary>> for Json<Vec<SubscriptionRow>> {}
 
 /// A consumer of one partition.
 #[derive(Serialize, JsonSchema)]
@@ -102,11 +79,11 @@ impl Connected {
     }
 }
 
-async fn list(
+pub(super) async fn list(
+    QueryParams(route): QueryParams<ListSubscriptions>,
     access: Access,
-    QueryParams(ListParams { topic }): QueryParams<ListParams>,
 ) -> ApiResult<Json<Vec<SubscriptionRow>>> {
-    let admin = &access.admin;
+    let (admin, topic) = (&access.admin, parse("topic", &route.topic)?);
     let partitions = admin.backend().partitions(&topic).await.map_err(|error| match error {
         ToolError::Cluster(reason) => ToolError::Cluster(format!(
             "{reason}; `weir gateway status` shows pauses and refused consumers without the cluster"
@@ -114,6 +91,11 @@ async fn list(
         other => other,
     })?;
     let mut all = summaries(admin, &partitions).await?;
+    if let Some(name) = route.subscription {
+        let mut row = all.remove(&name).ok_or_else(|| ToolError::SubscriptionNotFound(name.clone()))?;
+        row.summary.revision = Some(last_move(&admin.instance(), &topic, &name).await?.to_string());
+        all = BTreeMap::from([(name, row)]);
+    }
     let (mut roles, base) =
         (recorded_roles(admin, &partitions, Vec::from_iter(all.keys().cloned())).await, topic.base());
     let is_listed = |item: &Attention| {
@@ -199,6 +181,20 @@ async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMa
     Ok(all)
 }
 
+/// Refuses a change if the subscription has been rewound or recovered since the caller has seen it.
+pub(super) async fn check_expected(
+    admin: &Admin,
+    expect: &Expect,
+    topic: &TopicName,
+    name: &str,
+) -> ApiResult<()> {
+    if expect.is_none() {
+        return Ok(());
+    }
+    let revision = last_move(&admin.instance(), topic, name).await?.to_string();
+    expect::check(expect, format!("the position of the subscription {name}"), &revision)
+}
+
 pub(super) async fn find(
     admin: &Admin,
     partitions: &[TopicName],
@@ -208,12 +204,14 @@ pub(super) async fn find(
     found.ok_or_else(|| ToolError::SubscriptionNotFound(name.to_owned()).into())
 }
 
-async fn delete(
+pub(super) async fn delete(
+    QueryParams(DeleteSubscription { topic, subscription, force, expect }): QueryParams<DeleteSubscription>,
     access: Access,
-    QueryParams(params): QueryParams<DeleteParams>,
+
     _: NoBody,
 ) -> ApiResult<Warned<StatusCode>> {
-    let (admin, DeleteParams { topic, subscription, force }) = (&access.admin, params);
+    let (admin, topic) = (&access.admin, parse("topic", &topic)?);
+    check_expected(admin, &expect, &topic, &subscription).await?;
     let partitions = admin.backend().partitions(&topic).await?;
     // Checked first, so that a refusal leaves the subscription on all partitions.
     if find(admin, &partitions, &subscription).await?.consumers > 0 && !force {
@@ -233,12 +231,14 @@ async fn delete(
     Ok(Warned(status, pause::end_after_deletion(&access, subscriber(&topic, &subscription)).await?))
 }
 
-async fn assign(
+pub(super) async fn assign(
+    QueryParams(AssignSubscription { topic, subscription, role, expect }): QueryParams<AssignSubscription>,
     access: Access,
-    QueryParams(params): QueryParams<AssignParams>,
+
     _: NoBody,
 ) -> ApiResult<StatusCode> {
-    let (admin, AssignParams { topic, subscription, role }) = (&access.admin, params);
+    let (admin, topic) = (&access.admin, parse("topic", &topic)?);
+    check_expected(admin, &expect, &topic, &subscription).await?;
     let partitions = admin.backend().partitions(&topic.base()).await?;
     let consumers = match find(admin, &partitions, &subscription).await {
         // Such a subscription exists only while it has consumers.

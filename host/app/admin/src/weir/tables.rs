@@ -7,11 +7,10 @@ use axum::Json;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use schemars::JsonSchema;
-use serde::Deserialize;
-use serde_json::{Map, Value};
 use weir_commit::Proposal;
-use weir_model::{ErrorCode, RestoredTable, TableChange, TableDetails, TableList, TableOptions};
+use weir_model::route::{Expect, NO_REVISION};
+use weir_model::routes::{DownloadRows, GetRow, GetTable, ListTables, PutTable, RemoveTable, RollBackTable};
+use weir_model::{ErrorCode, RestoredTable, TableChange, TableDetails, TableList};
 use weir_plan::listings::Compared;
 use weir_plan::recovery::{Subject, Undone};
 use weir_plan::tables::{FileSettings, check_size, parse, record, tenant_of};
@@ -27,31 +26,11 @@ use crate::http::access::Access;
 use crate::http::auth::refuse_read_only;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
-use crate::http::ndjson;
-use crate::http::route_builder::{Api, get, post};
-use crate::http::signature::Content;
+use crate::http::{expect, ndjson};
 use crate::{Admin, MAX_UPLOADS};
 
 /// Number of rows in one chunk of an export.
 const ROWS_PER_CHUNK: usize = 256;
-
-pub(crate) fn routes() -> Api {
-    let one = get(show, "Get a lookup table's versions and uses")
-        .put(put, "Create, replace or renew a lookup table")
-        .file("CSV, TSV or JSON, which may be compressed with gzip")
-        .delete(remove, "Remove a lookup table that nothing reads");
-    let row = Content::json::<Map<String, Value>>();
-    let rows = Content::lines::<Map<String, Value>>();
-    Api::new()
-        .route("/tables", get(list, "List the lookup tables"))
-        .route("/tables/{table}", one)
-        .route("/tables/{table}/rollback", post(roll_back, "Restore a lookup table's previous version"))
-        .route("/tables/{table}/row", get(get_row, "Get the row with a key").returns(row))
-        .route(
-            "/tables/{table}/rows",
-            get(export, "Download all rows of a lookup table").returns(rows).returns(Content::Bytes),
-        )
-}
 
 impl From<TableError> for ApiError {
     fn from(error: TableError) -> Self {
@@ -63,7 +42,7 @@ impl From<TableError> for ApiError {
     }
 }
 
-async fn list(access: Access) -> ApiResult<Json<TableList>> {
+pub(super) async fn list(_: QueryParams<ListTables>, access: Access) -> ApiResult<Json<TableList>> {
     let mut list = TableList::default();
     list.tables = access.own(access.admin.extensions.tables(), |table| tenant_of(&table.name)).await?;
     list.max_size = access.admin.options.max_artifact_size.0;
@@ -71,7 +50,11 @@ async fn list(access: Access) -> ApiResult<Json<TableList>> {
     Ok(Json(list))
 }
 
-async fn show(access: Access, name: TableName) -> ApiResult<Json<TableDetails>> {
+pub(super) async fn show(
+    _: QueryParams<GetTable>,
+    access: Access,
+    name: TableName,
+) -> ApiResult<Json<TableDetails>> {
     let mut table =
         access.admin.extensions.table(name.as_str()).ok_or_else(|| TableError::Missing(name.clone()))?;
     let instance = access.admin.instance();
@@ -96,10 +79,11 @@ async fn read_file(admin: &Admin, body: Body, format: Option<&str>) -> ApiResult
     })
 }
 
-async fn put(
+pub(super) async fn put(
+    QueryParams(options): QueryParams<PutTable>,
     access: Access,
     name: TableName,
-    QueryParams(options): QueryParams<TableOptions>,
+
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<Changed<Json<TableChange>>> {
@@ -137,8 +121,14 @@ async fn put(
     if let Some(compared) = compared.as_ref().filter(|_| !options.force) {
         compared.check().map_err(|error| explain(error.into()))?;
     }
-    let changed =
-        edit_table(&access, Intent::Commit, rows_of(&name), &name, "table.put", move |proposal, name| {
+    let changed = edit_table(
+        &access,
+        Intent::Commit,
+        rows_of(&name),
+        &name,
+        options.expect,
+        "table.put",
+        move |proposal, name| {
             // The upload's memory is in use until the edit is dropped.
             let _permit = &permit;
             let existed = proposal.classes.registry().table(name.as_str()).is_some();
@@ -151,7 +141,8 @@ async fn put(
                 (true, true) => "replaced",
                 (true, false) => "renewed",
             })
-        });
+        },
+    );
     Ok(changed.await.map_err(explain)?.map(|mut change| {
         change.warnings = warnings;
         change.listings = compared.map(|it| it.change);
@@ -173,27 +164,17 @@ async fn compare_listings(
     }
     let put =
         move |proposal: &mut Proposal, name: &TableName| proposal.classes.put_table(name, &new).map(|_| "");
-    Ok(edit_table(access, Intent::Preview, rows_of(name), name, "table.put", put)
+    Ok(edit_table(access, Intent::Preview, rows_of(name), name, None, "table.put", put)
         .await?
         .compare_listings(access)
         .await)
 }
 
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "kebab-case")]
-struct RollbackParams {
-    /// The retained version to restore, by the start of its SHA-256. If it is active, nothing changes.
-    to: Option<String>,
-    /// Reports an instance that does not confirm the rollback in `unconfirmed`, instead of with status 504.
-    allow_unconfirmed: bool,
-    /// Also returns the messages that subscriptions have missed to them.
-    recover: bool,
-}
-
-async fn roll_back(
+pub(super) async fn roll_back(
+    QueryParams(params): QueryParams<RollBackTable>,
     access: Access,
     name: TableName,
-    QueryParams(params): QueryParams<RollbackParams>,
+
     _: NoBody,
 ) -> RollbackResponse<RestoredTable> {
     const UNCHANGED: &str = "unchanged";
@@ -204,6 +185,7 @@ async fn roll_back(
         Intent::Rollback,
         rows_of(&name),
         &name,
+        params.expect,
         "table.rollback",
         move |proposal, name| {
             let has_changed = proposal.classes.roll_back_table(name, params.to.as_deref())?;
@@ -232,12 +214,18 @@ async fn roll_back(
     Ok(if params.allow_unconfirmed { response.allow_unconfirmed() } else { response })
 }
 
-async fn remove(access: Access, name: TableName, _: NoBody) -> ApiResult<Changed<StatusCode>> {
+pub(super) async fn remove(
+    QueryParams(route): QueryParams<RemoveTable>,
+    access: Access,
+    name: TableName,
+    _: NoBody,
+) -> ApiResult<Changed<StatusCode>> {
     let changed = edit_table(
         &access,
         Intent::Commit,
         change::Subject::Choice,
         &name,
+        route.expect,
         "table.remove",
         |proposal, name| proposal.classes.remove_table(name).map(|()| "removed"),
     );
@@ -254,6 +242,7 @@ async fn edit_table(
     intent: Intent,
     subject: change::Subject,
     name: &TableName,
+    expect: Expect,
     action: &'static str,
     edit: impl Fn(&mut Proposal, &TableName) -> Result<&'static str, TableError> + Send + 'static,
 ) -> ApiResult<Changed<TableChange>> {
@@ -262,6 +251,8 @@ async fn edit_table(
     }
     let (caller, name) = (access.requester(), name.clone());
     let plan = move |proposal: &mut Proposal| {
+        let revision = proposal.classes.registry().table(name.as_str()).map(|table| table.revision);
+        expect::check(&expect, format_args!("the table {name}"), revision.as_deref().unwrap_or(NO_REVISION))?;
         let mut result = TableChange::default();
         result.outcome = edit(proposal, &name)?.to_owned();
         table_uses::check_change(&caller.instance, proposal, &name).map_err(ApiError::conflict)?;
@@ -286,32 +277,20 @@ async fn rows(access: &Access, name: &TableName, read: ReadRows) -> ApiResult<Ar
     rows.map_err(|reason| ApiError::conflict(format!("this instance lacks the table {name}: {reason}")))
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Key {
-    /// The key of the row.
-    key: String,
-}
-
-async fn get_row(
+pub(super) async fn get_row(
+    QueryParams(GetRow { key, .. }): QueryParams<GetRow>,
     access: Access,
     name: TableName,
-    QueryParams(Key { key }): QueryParams<Key>,
 ) -> ApiResult<Response> {
     let row = rows(&access, &name, Registry::table_rows).await?.get(&key).map(weir_table::Row::to_json);
     let row = row.ok_or_else(|| ApiError::not_found(format!("the table {name} has no row with this key")))?;
     Ok(([(header::CONTENT_TYPE, "application/json")], row).into_response())
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct ExportParams {
-    /// `weir` for a compact file that a put accepts in that format. The default is JSON lines.
-    format: Option<String>,
-}
-
-async fn export(
+pub(super) async fn export(
+    QueryParams(DownloadRows { format, .. }): QueryParams<DownloadRows>,
     access: Access,
     name: TableName,
-    QueryParams(ExportParams { format }): QueryParams<ExportParams>,
 ) -> ApiResult<Response> {
     let table = rows(&access, &name, Registry::stored_table_rows).await?;
     if weir_table::is_packed(format.as_deref()) {

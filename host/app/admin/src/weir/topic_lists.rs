@@ -8,26 +8,24 @@ use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_listing::{Client, ListResponse, Names, Query};
+use weir_model::routes::ListAllTopics;
 use weir_net::memory::with_guard;
 use weir_types::{Domain, ListRequest, Mode, NamespaceName, TopicName};
 
 use crate::http::access::Access;
+use crate::http::declared::Answers;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
 use crate::http::properties;
-use crate::http::route_builder::{Api, get};
 use crate::http::signature::{Describe, Signature};
 use crate::pulsar::lookup::require_namespace;
 use crate::{Admin, Shared};
 
-/// Returns weir's own route for unfiltered topic listings.
-pub(crate) fn all_topics_routes() -> Api {
-    let methods =
-        get(get_all_topics, "List all topics of a namespace, bypassing the active lister").listing();
-    Api::new().route("/topics/{tenant}/{namespace}", methods)
-}
-
-async fn get_all_topics(access: Access, namespace: NamespaceName) -> ApiResult<TopicListResponse> {
+pub(super) async fn all(
+    _: QueryParams<ListAllTopics>,
+    access: Access,
+    namespace: NamespaceName,
+) -> ApiResult<TopicListResponse> {
     require_namespace(&access.admin, &namespace)?;
     list_unfiltered(&access, namespace, Mode::All, &BTreeMap::new()).await
 }
@@ -156,3 +154,5 @@ impl Describe for TopicListResponse {
         Json::<Vec<TopicName>>::describe(signature);
     }
 }
+
+impl Answers<Vec<String>> for TopicListResponse {}

@@ -5,48 +5,28 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 use weir_inspect::{Trace, TraceQuery, TraceRecord};
 use weir_model::TraceLine;
-use weir_types::{ClassName, TopicName};
+use weir_model::routes::TraceDecisions;
 
 use super::message_diagnosis::decision_model;
 use super::quarantine::MessageId;
 use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::ApiResult;
-use crate::http::extractors::QueryParams;
+use crate::http::extractors::{QueryParams, parse_optional};
 use crate::http::ndjson;
-use crate::http::route_builder::{Api, get};
-use crate::http::signature::Content;
-
-pub(crate) fn routes() -> Api {
-    let trace = get(trace, "Stream filter decisions as newline-delimited JSON")
-        .returns(Content::lines::<TraceLine>());
-    Api::new().route("/filter/trace", trace)
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct TraceParams {
-    topic: Option<TopicName>,
-    subscription: Option<String>,
-    class: Option<ClassName>,
-    /// Reports one in this many decisions.
-    #[serde(default)]
-    sample: u64,
-}
 
 /// Streams newline-delimited JSON. Each line is a `decision`, or the number of decisions `lost` because the
 /// client read too slowly. An initial line of spaces signals that tracing has started.
-async fn trace(
+pub(super) async fn trace(
+    QueryParams(TraceDecisions { topic, subscription, class, sample }): QueryParams<TraceDecisions>,
     admin: Shared,
     access: Access,
-    QueryParams(params): QueryParams<TraceParams>,
 ) -> ApiResult<Response> {
-    let TraceParams { topic, subscription, class, sample } = params;
+    let (topic, class) =
+        (parse_optional("topic", topic.as_deref())?, parse_optional("class", class.as_deref())?);
     let trace = admin.backend().inspector().trace(TraceQuery { topic, subscription, class, sample })?;
     let keep_alive_interval = ndjson::keep_alive_interval(&admin);
     let follower = Follower {

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use weir_client::{Admin, QuarantineTarget};
+use weir_client::Admin;
+use weir_client::admin::routes::DropQuarantined;
 
 use super::rounds::{self, Rounds};
 
@@ -18,7 +19,8 @@ struct Operator(Admin);
 
 impl Rounds for Operator {
     async fn run_round(&mut self) -> anyhow::Result<()> {
-        self.0.drop_quarantined("orders", "express-europe", QuarantineTarget::All).await?;
+        let (topic, subscription) = ("orders".into(), "express-europe".into());
+        self.0.call(DropQuarantined { topic, subscription, all: true, ..Default::default() }).await?;
         Ok(())
     }
 }

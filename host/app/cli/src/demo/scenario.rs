@@ -2,7 +2,9 @@
 
 use serde_json::json;
 use weir_client::Admin;
-use weir_model::TableOptions;
+use weir_client::admin::Upload;
+use weir_client::admin::routes::{PutTable, SetBinding, SetLister, UploadExtension};
+use weir_model::ManifestLister;
 use weir_types::TopicName;
 
 use super::fraud_check::{self, CLASS};
@@ -32,18 +34,21 @@ pub(super) async fn create(admin: &Admin) -> anyhow::Result<()> {
 
     // One version to roll back to, one on trial, and a candidate that flags more payments.
     let config = json!({ "min-risk": 80, "min-amount": 20, "log-matches": true });
-    admin.register(CLASS, fraud_check::build(CLASS, "1.0.0", i64::MAX)?, None, Some(&config), false).await?;
-    admin.register(CLASS, fraud_check::build(CLASS, "1.1.0", 950)?, None, None, false).await?;
-    admin.register_candidate(CLASS, fraud_check::build(CLASS, "1.2.0", 800)?, None, None).await?;
+    let register = |component, config, shadow| {
+        admin.register(
+            UploadExtension { shadow, ..Default::default() },
+            Upload { component, signature: None, config },
+        )
+    };
+    register(fraud_check::build(CLASS, "1.0.0", i64::MAX)?, Some(config), false).await?;
+    register(fraud_check::build(CLASS, "1.1.0", 950)?, None, false).await?;
+    register(fraud_check::build(CLASS, "1.2.0", 800)?, None, true).await?;
 
-    admin
-        .register(LISTER, wat::parse_str(include_str!("team_topics.wat"))?.into(), None, None, false)
-        .await?;
-    admin.use_lister(LISTER, None).await?;
+    register(wat::parse_str(include_str!("team_topics.wat"))?.into(), None, false).await?;
+    admin.call_with(SetLister::default(), &ManifestLister { class: LISTER.into(), config: None }).await?;
 
-    let mut options = TableOptions::default();
-    options.key = Some("customer".to_owned());
-    admin.put_table(TABLE, opt_outs().into(), &options).await?;
+    let table = PutTable { table: TABLE.into(), key: Some("customer".into()), ..Default::default() };
+    admin.put_table(table, opt_outs().into()).await?;
 
     let filter = |class, expression| json!({ "class": class, "config": { "expression": expression } });
     let has_consented = format!("!(payload.customer.id in table('{TABLE}'))");
@@ -60,19 +65,11 @@ pub(super) async fn create(admin: &Admin) -> anyhow::Result<()> {
         ("shipments", "notifications", json!([filter("weir.Cel", "payload.status != 'in-transit'")])),
     ] {
         let binding = json!({ "topic": topic, "subscription": subscription, "filters": filters });
-        admin
-            .put_binding(
-                &serde_json::from_value(binding)?,
-                None,
-                weir_client::admin::model::Overrides::default(),
-            )
-            .await?;
+        admin.call_with(SetBinding::default(), &serde_json::from_value(binding)?).await?;
     }
     let redaction = json!({ "class": "weir.Redact", "config": { "fields": [{ "path": "card", "action": "keep-last", "count": 4 }] } });
     let binding = json!({ "topic": "payments", "required": "cards", "filters": [redaction] });
-    admin
-        .put_binding(&serde_json::from_value(binding)?, None, weir_client::admin::model::Overrides::default())
-        .await?;
+    admin.call_with(SetBinding::default(), &serde_json::from_value(binding)?).await?;
     Ok(())
 }
 

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail};
-use bytes::Bytes;
 use clap::Args;
 use serde_json::Value;
 use weir_client::Admin;
-use weir_client::admin::UploadOptions;
+use weir_client::admin::Upload;
 use weir_client::admin::model::{ManifestExtension, Registered};
+use weir_client::admin::routes::{GetExtension, ListExtensions, RegisterExtension, UploadExtension};
 use weir_registry::RegisterError;
 use weir_text::ShellCommand;
 
@@ -71,7 +71,7 @@ impl Register {
         let admin = global.admin()?;
         // The response lacks the old checksum. If this fails, the upload reports why.
         let before = match global.output {
-            Format::Table => admin.extensions().await.unwrap_or_default(),
+            Format::Table => admin.call(ListExtensions {}).await.unwrap_or_default(),
             Format::Json => Vec::new(),
         };
         let registered = self.upload(&admin, component, config).await?;
@@ -98,7 +98,7 @@ impl Register {
             output::line(&format!("compare it with the active version: {diff}"));
             return Ok(());
         }
-        let extension = admin.extension(class).await.ok();
+        let extension = admin.call(GetExtension { class: class.clone(), scope: None }).await.ok();
         let notes = extension.iter().filter_map(|it| it.other.get("notes")?.as_array()).flatten();
         notes.filter_map(Value::as_str).for_each(output::note);
         if extension.is_some_and(|extension| extension.is_unconfigured()) {
@@ -144,16 +144,14 @@ impl Register {
         Component { bytes, signature }: Component,
         config: Option<Value>,
     ) -> anyhow::Result<Registered> {
-        let (bytes, mut options) = (Bytes::from(bytes), UploadOptions::default());
-        options.config = config;
-        (options.tenant, options.signature) = (self.tenant.clone(), signature);
-        (options.force, options.shadow) = (self.force, self.shadow);
-        let Some(class) = self.class.clone() else { return Ok(admin.upload(bytes, &options).await?) };
-        let class = artifact::full_name(class, self.tenant.as_deref())?;
-        let (signature, config) = (options.signature.as_deref(), options.config.as_ref());
-        Ok(match self.shadow {
-            true => admin.register_candidate(&class, bytes, signature, config).await?,
-            false => admin.register(&class, bytes, signature, config, self.force).await?,
-        })
+        let upload = Upload { component: bytes.into(), signature, config };
+        let (tenant, force, shadow) = (self.tenant.clone(), self.force, self.shadow);
+        let Some(class) = self.class.clone() else {
+            return Ok(admin
+                .register(UploadExtension { tenant, force, shadow, expect: None }, upload)
+                .await?);
+        };
+        let class = artifact::full_name(class, tenant.as_deref())?;
+        Ok(admin.register(RegisterExtension { class, force, shadow, expect: None }, upload).await?)
     }
 }

@@ -2,7 +2,8 @@
 
 use anyhow::{Context as _, ensure};
 use weir_client::Admin;
-use weir_client::admin::model::{Binding, Overrides};
+use weir_client::admin::model::Binding;
+use weir_client::admin::routes::{ListBindings, SetBinding};
 
 use super::describe::describe_audience;
 use crate::global_options::GlobalOptions;
@@ -26,7 +27,7 @@ pub(super) async fn keep_patterns(admin: &Admin, binding: &mut Binding) -> anyho
 }
 
 async fn find(admin: &Admin, given: &Binding) -> anyhow::Result<Option<Binding>> {
-    Ok(admin.bindings().await?.into_iter().find(|stored| stored.required == given.required))
+    Ok(admin.call(ListBindings {}).await?.into_iter().find(|stored| stored.required == given.required))
 }
 
 /// Adds the patterns of `given` to the stored binding of its name. A pattern leaves the other list.
@@ -55,6 +56,8 @@ pub(super) async fn add_patterns(
         patterns.retain(|pattern| !is_given(pattern));
         patterns.extend_from_slice(added);
     }
-    let change = admin.put_binding(&binding, binding.revision.as_deref(), Overrides::default()).await?;
+    let change = admin
+        .call_with(SetBinding { expect: binding.revision.clone(), ..Default::default() }, &binding)
+        .await?;
     confirm(global.output, &format!("{}: {}", describe_audience(&binding), change.outcome))
 }

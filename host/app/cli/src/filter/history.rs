@@ -1,6 +1,7 @@
 //! `weir filter history` and `weir filter rollback`.
 
 use weir_client::admin::model::{Binding, BindingRevision};
+use weir_client::admin::routes::{GetBindingHistory, RollBackBinding};
 
 use super::describe::{describe_filters, describe_id};
 use crate::global_options::GlobalOptions;
@@ -8,7 +9,7 @@ use crate::output::{self, Table, format_time, or_dash};
 use crate::recovery::Recover;
 
 pub(super) async fn list(global: &GlobalOptions, binding: &Binding) -> anyhow::Result<()> {
-    let changes = global.admin()?.binding_history(binding).await?;
+    let changes = global.admin()?.call(GetBindingHistory { binding: binding.id() }).await?;
     output::result(global.output, &changes, |changes| {
         if changes.is_empty() {
             return output::line(&format!("the binding of {} has no recorded changes", describe_id(binding)));
@@ -45,7 +46,8 @@ pub(super) async fn roll_back(
     to: Option<u64>,
     recover: Recover,
 ) -> anyhow::Result<()> {
-    let rollback = recover.admin(global)?.roll_back_binding(binding, to).await?;
+    let route = RollBackBinding { binding: binding.id(), to, recover: recover.rewind, ..Default::default() };
+    let rollback = global.admin()?.call(route).await?;
     let state = rollback.restored.binding.as_ref().map_or("binding removed".to_owned(), |restored| {
         format!("filtered by {}", describe_filters(restored))
     });

@@ -12,6 +12,7 @@ use weir_client::admin::model;
 use weir_client::admin::model::{
     Binding, Filter, Manifest, ManifestExtension, ManifestLister, ManifestTable,
 };
+use weir_client::admin::routes::{ExportManifest, ListTables};
 use weir_client::{Admin, AdminError};
 use weir_filter::BindingEntry;
 use weir_oci::Reference;
@@ -233,7 +234,8 @@ impl Files {
         if self.sources.iter().all(|(source, _)| source.is_none()) {
             return Ok(artifacts);
         }
-        let server = admin.manifest(tenant, false).await?;
+        let server =
+            admin.call(ExportManifest { tenant: tenant.map(Into::into), running: false, all: true }).await?;
         for (i, (extension, (source, signature))) in
             self.manifest.extensions.iter_mut().zip(&self.sources).enumerate()
         {
@@ -271,7 +273,7 @@ impl Files {
         if self.table_files.iter().all(Option::is_none) {
             return Ok(Vec::new());
         }
-        let (server, mut files) = (admin.tables().await?, Vec::new());
+        let (server, mut files) = (admin.call(ListTables {}).await?, Vec::new());
         for (i, (table, path)) in self.manifest.tables.iter_mut().zip(&self.table_files).enumerate() {
             let Some(path) = path else { continue };
             match crate::table_file::read(

@@ -7,6 +7,7 @@ use anyhow::bail;
 use bytes::Bytes;
 use weir_client::Admin;
 use weir_client::admin::model::{ManifestTable, TableList};
+use weir_client::admin::routes::DownloadRows;
 use weir_model::ErrorCode;
 use weir_table::{FileOptions, PACKED_FORMAT, Table};
 use weir_text::ShellCommand;
@@ -32,7 +33,9 @@ pub(super) async fn download(
     limit: u64,
     room: &mut u64,
 ) -> anyhow::Result<Vec<u8>> {
-    let packed = admin.packed_table(&table.name).await?;
+    let packed = admin
+        .download(DownloadRows { table: table.name.clone(), format: Some(PACKED_FORMAT.into()) })
+        .await?;
     let options = FileOptions::new(table.key.as_deref().unwrap_or_default(), limit);
     // The server may have accepted the table under a higher limit.
     let parsed =

@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 use toml::Value;
 use weir_client::Admin;
 use weir_client::admin::model::{Binding, Filter, Manifest, ManifestExtension, ManifestTable};
+use weir_client::admin::routes::{DownloadArtifact, ListTables};
 use weir_model::ErrorCode;
 
 use super::read::{to_json, toml_files};
@@ -44,7 +45,7 @@ pub(super) async fn write(
         let Some(sha256) = sha256 else { continue };
         // The class becomes a file name.
         arguments::class(class).map_err(|reason| anyhow!(reason))?;
-        let bytes = admin.artifact(class).await?;
+        let bytes = admin.download(DownloadArtifact { class: class.clone() }).await?;
         ensure!(
             weir_registry::digest_of(&bytes) == *sha256,
             Coded(ErrorCode::Conflict, format!("{class} has changed during the export; run it again"))
@@ -57,7 +58,7 @@ pub(super) async fn write(
         );
     }
     if manifest.tables.iter().any(|table| table.has_file) {
-        let limit = admin.tables().await?.max_size;
+        let limit = admin.call(ListTables {}).await?.max_size;
         // JSON Lines repeat the names of the columns, so together they get only the room of one file.
         let mut room = limit;
         for index in 0..manifest.tables.len() {

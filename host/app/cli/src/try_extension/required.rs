@@ -2,6 +2,7 @@
 
 use weir_client::Admin;
 use weir_client::admin::model::Filter;
+use weir_client::admin::routes::ListBindings;
 use weir_filter::pattern_covers;
 use weir_types::TopicName;
 
@@ -10,7 +11,7 @@ use crate::output;
 /// Says which required bindings may change a message before a bound filter gets it.
 pub(super) async fn note_earlier_steps(admin: &Admin, topic: &str) -> anyhow::Result<()> {
     let topic = TopicName::new(topic)?.base();
-    let bindings = admin.bindings().await.unwrap_or_else(|error| {
+    let bindings = admin.call(ListBindings {}).await.unwrap_or_else(|error| {
         output::note(&format!("cannot tell whether a required binding comes first: {error}"));
         Vec::new()
     });

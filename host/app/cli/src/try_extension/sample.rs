@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use weir_client::Admin;
-use weir_client::admin::MessageQuery;
+use weir_client::admin::routes::SearchMessages;
 use weir_host::unstable::{Delivery, MessageFields, RocketmqFields};
 use weir_model::{ErrorCode, StoredMessages};
 use weir_schema::decode::{Format, FormatSpec, PayloadSettings, avro_from_json};
@@ -267,7 +267,9 @@ pub(super) async fn fetch(
     subscription: &str,
     settings: Option<Arc<PayloadSettings>>,
 ) -> anyhow::Result<Vec<Sample>> {
-    let page = admin.messages(&MessageQuery::new(topic).count(count)).await?;
+    let page = admin
+        .call(SearchMessages { topic: topic.into(), count: count.try_into().ok(), ..Default::default() })
+        .await?;
     if page.unreadable > 0 {
         output::note(&format!(
             "skipped {} (encrypted, damaged or incomplete)",

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use weir_client::Admin;
+use weir_client::admin::routes::ListSubscriptions;
 use weir_types::Field;
 
 use super::sample::Sample;
@@ -44,7 +45,8 @@ async fn fill(admin: &Admin, name: &str, samples: &mut [Sample]) -> Result<(), S
     let mut partitions = BTreeMap::<String, Option<Properties>>::new();
     for Sample { message, .. } in &*samples {
         if !partitions.contains_key(&message.topic) {
-            let all = admin.subscriptions(&message.topic).await;
+            let all =
+                admin.call(ListSubscriptions { topic: message.topic.clone(), subscription: None }).await;
             let all = all.map_err(|error| format!("cannot read those of {name:?}: {error}"))?;
             let found = all.into_iter().find(|subscription| subscription.name == name);
             partitions.insert(message.topic.clone(), found.map(|subscription| subscription.properties));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use weir_client::Admin;
+use weir_client::admin::routes::{DownloadRows, GetTable};
 use weir_host::unstable::Parts;
 use weir_model::ErrorCode;
 use weir_registry::{ConfiguredExtension, NewTable, Reader, TableError};
@@ -93,7 +94,8 @@ impl LocalExtension {
     pub(super) async fn fetch_tables(&self, admin: &Admin) -> anyhow::Result<()> {
         let configured = self.without_tables(self.message_kind().unwrap_or(Kind::Filter))?;
         for name in self.missing_tables(&configured) {
-            let (table, rows) = (admin.table(name.as_str()).await?, admin.table_rows(name.as_str()).await?);
+            let table = admin.call(GetTable { table: name.to_string() }).await?;
+            let rows = admin.download(DownloadRows { table: name.to_string(), format: None }).await?;
             let key = table.active.columns.first().map_or("", String::as_str);
             put(self.parts(), &name, &rows, FileOptions::new(key, MAX_ARTIFACT_SIZE.0), true)?;
         }

@@ -8,7 +8,7 @@ use weir_filter::Spans;
 use weir_filter::recovery::RecoveryRequest;
 use weir_inspect::ToolError;
 use weir_model::QuarantineChanged;
-use weir_pulsar_gateway::Origin;
+use weir_pulsar_gateway::LetterSelection;
 use weir_types::{Domain, Position, TopicName};
 
 use super::controls::SubscriptionId;
@@ -23,7 +23,7 @@ use crate::error::{ErrorKind, PlanError, PlanResult};
 const COPIES: &str = "publish the copies to another topic with --to TOPIC (to=TOPIC)";
 const IN_USE: &str = "a consumer holds the rest of their batch; release them when it has acknowledged that";
 
-/// Starts a recovery of one quarantined message of a topic or partition, or of all. A dead letter stays until its message
+/// Starts a recovery of quarantined messages of a topic or partition. A dead letter stays until its message
 /// has arrived.
 ///
 /// # Errors
@@ -32,7 +32,7 @@ pub async fn release(
     requester: &Requester,
     topic: &TopicName,
     name: &str,
-    message: Option<Origin>,
+    selection: &LetterSelection,
     ignores_quota: bool,
 ) -> PlanResult<QuarantineChanged> {
     let instance = &requester.instance;
@@ -44,13 +44,15 @@ pub async fn release(
     instance.refresh().await?;
     let check = RewindCheck::begin(instance, &instance.cluster.partitions(topic).await?, name).await?;
     let has_consumers = check.has_consumers();
-    let mut selected = select(instance, topic, name, message).await?;
+    let mut selected = select(instance, topic, name, selection).await?;
     let wanted = count(&selected);
     if selected.is_empty() {
+        if !matches!(selection, LetterSelection::Message(_)) {
+            return Ok(QuarantineChanged::default());
+        }
         let reason =
             format!("that message is not quarantined for subscription {name}, or is already being released");
-        return message
-            .map_or(Ok(QuarantineChanged::default()), |_| Err(ToolError::NotQuarantined(reason).into()));
+        return Err(ToolError::NotQuarantined(reason).into());
     }
     if has_consumers {
         if check.finish(instance).await?.is_some() {
@@ -93,22 +95,18 @@ pub async fn release(
     )))
 }
 
-/// Returns the dead letters of a message, or of all, except those that a recovery is already returning.
+/// Returns the selected dead letters, except those that a recovery is already returning.
 async fn select(
     instance: &Instance,
     topic: &TopicName,
     name: &str,
-    message: Option<Origin>,
+    selection: &LetterSelection,
 ) -> PlanResult<Vec<Quarantined>> {
     let mut all = instance.cluster.quarantined(topic, name).await?;
     if let Some(running) = instance.bindings.recovery(&topic.base(), name) {
         all.retain(|it| it.letter.and_then(|letter| running.letters.has_whole(letter)) != Some(true));
     }
-    if let Some((position, index)) = message {
-        all.retain(|it| {
-            it.origin.0 == position && it.origin.1.zip(index).is_none_or(|(own, wanted)| own == wanted)
-        });
-    }
+    all.retain(|it| selection.has(&it.partition, it.origin));
     Ok(all)
 }
 

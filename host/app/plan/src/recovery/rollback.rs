@@ -16,6 +16,7 @@ use super::checkpoint::Checkpoint;
 use super::controls::SubscriptionId;
 use super::doubts::Review;
 use super::driver::Outcome;
+use super::outcomes::{mark_recovered, record_recovered};
 use super::start::{Confirmation, Wanted, start};
 use super::stored::{UNCHANGED_RETENTION, describe_missing, is_retained_since, message_id, publish_time};
 use super::subject::{Dependents, Subject};
@@ -85,6 +86,7 @@ type Times<'a> = BTreeMap<(&'a TopicName, Position), u64>;
 
 /// Returns how to recover the messages that the undone state may have rejected, and starts the recoveries if
 /// `recovers` is set. `unconfirmed` says which instances may lack the rollback. They would reject the messages again.
+/// `is_unchanged` says that the rollback had been made before.
 ///
 /// # Errors
 /// Fails only if weir is shutting down. Other failures are part of the result.
@@ -92,10 +94,12 @@ pub async fn after_rollback(
     requester: &Requester,
     undone: Undone,
     unconfirmed: Option<String>,
+    is_unchanged: bool,
     recovers: bool,
 ) -> PlanResult<Recovery> {
-    let (instance, owned) = (&requester.instance, requester.instance.clone());
+    let (instance, owned, subject) = (&requester.instance, requester.instance.clone(), undone.subject.key());
     let (mut recovery, all_wanted) = instance.blocking(move |_| plan(&owned, &undone, unconfirmed)).await?;
+    recovery.unchanged = is_unchanged;
     if let Some(name) = &instance.own_broker
         && !instance.is_rocketmq_gateway_only
         && instance.shared_state.as_ref().is_some_and(|state| !state.known_peers().is_empty())
@@ -105,6 +109,11 @@ pub async fn after_rollback(
             .push(format!("each instance has its own topics, and only those of {name} were searched"));
     }
     if !recovers || recovery.may_reveal || recovery.unconfirmed.is_some() {
+        if is_unchanged {
+            mark_recovered(instance, subject, &mut recovery.rewinds).await;
+        } else {
+            record_recovered(instance, subject, &[]).await;
+        }
         return Ok(recovery);
     }
     let (mut rewinds, mut started) = (Vec::new(), Vec::new());
@@ -117,6 +126,7 @@ pub async fn after_rollback(
     {
         Outcome::report(result, rewind);
     }
+    record_recovered(instance, subject, &recovery.rewinds).await;
     Ok(recovery)
 }
 

@@ -14,6 +14,7 @@ use weir_types::{Position, TopicName};
 use super::controls::{Claim, SubscriptionId, commit, confirm, with_recovery};
 use super::driver::{Driver, OnFailure, Outcome};
 use super::full_rewind;
+use super::outcomes::record_moves;
 use crate::context::Requester;
 use crate::error::{PlanError, PlanResult};
 
@@ -139,6 +140,8 @@ async fn start_group(
         }
         None => results = hold_and_drive(requester, group, deadline).await?,
     }
+    let moved = group.iter().zip(&results).filter(|(_, result)| result.is_ok());
+    record_moves(instance, Vec::from_iter(moved.map(|(wanted, _)| &wanted.subscription))).await;
     for outcome in results.iter_mut().flatten() {
         outcome.problem = outcome.problem.take().or_else(|| doubt_about_filters.clone());
     }

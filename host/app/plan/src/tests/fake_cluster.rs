@@ -25,7 +25,7 @@ use weir_types::{Mode, NamespaceName, Position, SeekTo, StoredEntry, TopicName};
 use weir_wire::pulsar::command::KeyValue;
 use weir_wire::pulsar::{MessageMetadata, entry};
 
-use crate::{Cluster, Groups, PlanResult, Quarantined};
+use crate::{Cluster, Groups, PlanResult, Quarantined, Reply};
 
 /// The store time of the oldest message that any RocketMQ group has not consumed.
 pub(super) const GROUP_BACKLOG_TIME: u64 = 5000;
@@ -176,18 +176,11 @@ impl Subscription {
 
 impl Cluster for FakeCluster {
     /// A role is the admin of the tenant with its name.
-    fn is_granted<'a>(
-        &'a self,
-        role: &'a str,
-        permission: &'a Permission,
-    ) -> BoxFuture<'a, Result<bool, ToolError>> {
+    fn is_granted<'a>(&'a self, role: &'a str, permission: &'a Permission) -> Reply<'a, bool> {
         Box::pin(ready(Ok(matches!(permission, Permission::TenantAdmin(tenant) if tenant == role))))
     }
 
-    fn namespaces<'a>(
-        &'a self,
-        tenant: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, ToolError>> {
+    fn namespaces<'a>(&'a self, tenant: Option<&'a str>) -> Reply<'a, Vec<NamespaceName>> {
         let mut namespaces = BTreeSet::from_iter(self.partitions.lock().keys().map(TopicName::namespace));
         namespaces.retain(|namespace| tenant.is_none_or(|tenant| tenant == namespace.tenant()));
         Box::pin(ready(Ok(Vec::from_iter(namespaces))))
@@ -205,14 +198,14 @@ impl Cluster for FakeCluster {
         self.partitions.lock().keys().map(TopicName::base).collect()
     }
 
-    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>> {
+    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> Reply<'a, Option<u32>> {
         let partitions = self.partitions.lock();
         let last =
             partitions.keys().filter(|name| name.base() == *topic).filter_map(TopicName::partition).max();
         Box::pin(ready(Ok(last.map(|index| index + 1))))
     }
 
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<TopicStats, ToolError>> {
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> Reply<'a, TopicStats> {
         self.read(topic, |partition| {
             let all = partition
                 .subscriptions
@@ -222,11 +215,7 @@ impl Cluster for FakeCluster {
         })
     }
 
-    fn positions<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscriptions: &'a [String],
-    ) -> BoxFuture<'a, Result<Positions, ToolError>> {
+    fn positions<'a>(&'a self, topic: &'a TopicName, subscriptions: &'a [String]) -> Reply<'a, Positions> {
         self.read(topic, |partition| {
             let wanted = partition.subscriptions.iter().filter(|(name, _)| subscriptions.contains(name));
             let backlogs =
@@ -243,12 +232,7 @@ impl Cluster for FakeCluster {
         })
     }
 
-    fn seek<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        name: &'a str,
-        to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), ToolError>> {
+    fn seek<'a>(&'a self, topic: &'a TopicName, name: &'a str, to: SeekTo) -> Reply<'a, ()> {
         let SeekTo::Position(Position { entry, .. }) = to else {
             panic!("a recovery seeks only to a position")
         };
@@ -260,11 +244,7 @@ impl Cluster for FakeCluster {
         Box::pin(ready(Ok(())))
     }
 
-    fn quarantined<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Quarantined>, ToolError>> {
+    fn quarantined<'a>(&'a self, topic: &'a TopicName, name: &'a str) -> Reply<'a, Vec<Quarantined>> {
         let mut all = Vec::new();
         for (partition, stored) in self.partitions.lock().iter().filter(|(it, _)| it.base() == *topic) {
             let entries = stored.subscriptions.get(name).into_iter().flat_map(|it| &it.quarantined);
@@ -286,7 +266,7 @@ impl Cluster for FakeCluster {
         topic: &'a TopicName,
         subscription: Option<&'a str>,
         start: Start,
-    ) -> BoxFuture<'a, Result<Replay, ToolError>> {
+    ) -> Reply<'a, Replay> {
         let context = SubscriptionContext {
             topic: topic.clone(),
             subscription: subscription.map(Arc::from),
@@ -313,7 +293,7 @@ impl Cluster for FakeCluster {
         topic: &'a TopicName,
         subscription: &'a str,
         with_record: bool,
-    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>> {
+    ) -> Reply<'a, SubscriptionRoles> {
         self.read(topic, |partition| {
             let Subscription { consumers, assigned_role, .. } = &partition.subscriptions[subscription];
             let record = |role: &str| RoleRecord { first: Some(role.to_owned()), successors: Vec::new() };

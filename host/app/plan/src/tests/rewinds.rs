@@ -48,7 +48,9 @@ impl Site {
     }
 
     fn recover(&self, undone: Undone, recovers: bool) -> Recovery {
-        self.runtime.block_on(recovery::after_rollback(&self.requester, undone, None, recovers)).unwrap()
+        self.runtime
+            .block_on(recovery::after_rollback(&self.requester, undone, None, false, recovers))
+            .unwrap()
     }
 
     fn undo_mistake(&mut self, right: &Value, meanwhile: impl FnOnce(&mut Self)) -> Recovery {

@@ -3,7 +3,6 @@
 //! A macro copies the fields into each form. With serde's `flatten`, an unknown key would no longer be refused with the
 //! list of known ones.
 
-use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
@@ -12,13 +11,12 @@ use weir_types::TopicName;
 use super::{BindingError, FilterRef, OnFailure, Origin, Sees, Target};
 use crate::required::RequiredName;
 
-/// Declares the forms. A field's doc comment and `serde` attribute apply to all of them, `schemars` to the OpenAPI schema
-/// of a request, and `in_file` is a `serde` attribute for the configuration file alone.
+/// Declares the forms. A field's doc comment and `serde` attribute apply to all of them, and `in_file` is a `serde`
+/// attribute for the configuration file alone.
 macro_rules! binding_forms {
     ($(
         $(#[doc = $doc:tt])+
         $(#[serde $serde:tt])?
-        $(#[schemars $schemars:tt])?
         $(#[in_file $in_file:tt])?
         $field:ident: $type:ty,
     )+) => {
@@ -26,9 +24,8 @@ macro_rules! binding_forms {
         ///
         /// This is the validated and stored form, so it is separate from [`weir_model::Binding`]. The REST API returns
         /// it as it is, and its JSON must stay readable as that type.
-        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case")]
-        #[schemars(inline, with = "weir_model::Binding")]
         pub struct Binding {
             /// The covered topics, serialized as a `topic`, `pattern` or `group` field.
             #[serde(flatten)]
@@ -39,21 +36,19 @@ macro_rules! binding_forms {
         }
 
         /// A binding in a request or a manifest.
-        #[derive(Deserialize, JsonSchema)]
+        #[derive(Deserialize)]
         #[serde(deny_unknown_fields, rename_all = "kebab-case")]
         pub struct BindingRequest {
             topic: Option<TopicName>,
             pattern: Option<String>,
             /// RocketMQ `topic@group`.
             group: Option<String>,
-            $($(#[doc = $doc])+ $(#[serde $serde])? $(#[schemars $schemars])? $field: $type,)+
+            $($(#[doc = $doc])+ $(#[serde $serde])? $field: $type,)+
             /// Ignored, so that a listed binding can be sent back.
             #[serde(default, rename = "origin")]
-            #[schemars(with = "Option<String>")]
             _origin: IgnoredAny,
             /// Ignored, so that a listed binding can be sent back.
             #[serde(default, rename = "revision")]
-            #[schemars(with = "Option<String>")]
             _revision: IgnoredAny,
         }
 
@@ -103,22 +98,18 @@ macro_rules! binding_forms {
 binding_forms! {
     /// The covered subscription, or `None` for all subscriptions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(description = "")]
     subscription: Option<String>,
 
     /// The filters, in evaluation order. A valid binding has at least one.
-    #[schemars(description = "", with = "Vec<weir_model::Filter>")]
     #[in_file(serialize_with = "serialize_filters")]
     filters: Vec<FilterRef>,
 
     /// The policy for messages on which a filter fails.
     #[serde(default)]
-    #[schemars(description = "")]
     on_failure: OnFailure,
 
     /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[schemars(!skip_serializing_if)]
     all_consumers: bool,
 
     /// The name of a required binding: `NAME` for a superuser's, or `NAME@TENANT`.
@@ -127,17 +118,14 @@ binding_forms! {
 
     /// The roles to which a required binding does not apply.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(!skip_serializing_if)]
     except_roles: Vec<String>,
 
     /// Patterns of further topics that hold copies of a required binding's messages. It changes the copies there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(!skip_serializing_if)]
     copies_in: Vec<String>,
 
     /// Patterns of topics that hold no such copies, so that a message is delivered there whatever source it claims.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(!skip_serializing_if)]
     no_copies_in: Vec<String>,
 
     /// Which value its filters mean, if `weir.Redact` changes one that they read. Without it, such a filter does not run.

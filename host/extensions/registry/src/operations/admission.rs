@@ -113,6 +113,8 @@ impl<'a> Screened<'a> {
             Some(declared) => check_class(&version, declared).map_err(failure(Some(declared)))?,
             None => request.check_room(draft, version.class()).map_err(failure(Some(version.class())))?,
         }
+        let key = request.incoming.key(version.class());
+        check_lister(&key, &version, request.purpose).map_err(failure(Some(&key.class)))?;
         Ok(Loaded { request, form, version })
     }
 }
@@ -218,7 +220,6 @@ impl Request<'_> {
         let class = &key.class;
         check_reference(state, version)?;
         state.classes.load().check_group_limits(key, &incoming.checksums)?;
-        check_lister(key, version, purpose)?;
         let kinds = match purpose {
             _ if !key.is_installed() => [Some(Kind::Filter), None],
             Purpose::Shadow => [state.used_as(class), state.kind_of_step(class).or(Some(Kind::Filter))],

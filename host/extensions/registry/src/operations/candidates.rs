@@ -24,9 +24,8 @@ pub(crate) fn load_for_replay(
     draft: &Draft,
     incoming: &IncomingArtifact,
 ) -> Result<Arc<Candidate>, RegisterError> {
-    let screened = screen(state, draft, incoming, Purpose::Shadow)?;
-    let entry = active_entry(state, incoming)?;
-    Ok(new_candidate(&entry, incoming, screened.load(draft)?.accept()?))
+    let loaded = screen(state, draft, incoming, Purpose::Shadow)?.load(draft)?;
+    Ok(new_candidate(&*active_entry(state, incoming)?, incoming, loaded.accept()?))
 }
 
 pub(crate) fn promote(
@@ -86,7 +85,8 @@ pub(crate) fn put_candidate(
     incoming: &IncomingArtifact,
 ) -> Result<Registered, RegisterError> {
     let IncomingArtifact { checksums, config, .. } = incoming;
-    let screened = screen(state, draft, incoming, Purpose::Shadow)?;
+    // Loading refuses a lister, for which the advice of the later checks would not help.
+    let loaded = screen(state, draft, incoming, Purpose::Shadow)?.load(draft)?;
     let entry = active_entry(state, incoming)?;
     let class = entry.class();
     let registered = |replaced, unchanged| Registered {
@@ -106,7 +106,7 @@ pub(crate) fn put_candidate(
     if entry.candidate.is_none() {
         check_room(state, class)?;
     }
-    let candidate = new_candidate(&entry, incoming, screened.load(draft)?.accept()?);
+    let candidate = new_candidate(&entry, incoming, loaded.accept()?);
     let mut updated = Entry::clone(&entry);
     updated.registration.candidate = Some(candidate.stored.clone());
     updated.candidate = Some(candidate);

@@ -50,7 +50,14 @@ async fn drop_is_remembered_only_if_an_operator_has_asked_for_it() {
         let (gateway, name) = (Arc::clone(&script.gateway), topic.clone());
         let request = tokio::spawn(async move {
             if is_by_operator {
-                assert_eq!(gateway.drop_quarantined(&name, "s", None).await.unwrap(), 1);
+                assert_eq!(
+                    gateway
+                        .drop_quarantined(&name, "s", &crate::LetterSelection::All)
+                        .await
+                        .unwrap()
+                        .messages,
+                    1
+                );
             } else {
                 gateway.drop_letters(&name, "s", &Spans::of_messages([(LETTER, None)])).await.unwrap();
             }

@@ -3,7 +3,7 @@
 //! A message can have several dead letters: one for each chunk, and duplicates after a redelivery. A dead-letter
 //! topic can also serve several subscriptions, such as `b-c` of the topic `a` and `c` of the topic `a-b`.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use weir_inspect::{Start, ToolError};
@@ -24,6 +24,28 @@ const MAX_TIME: Duration = Duration::from_secs(20);
 
 /// A message of the original topic: its entry and its batch index. Without an index, it is the whole entry.
 pub type Origin = (Position, Option<u32>);
+
+/// Some of the quarantined messages of a subscription.
+#[derive(Clone, Debug)]
+pub enum LetterSelection {
+    /// All of them.
+    All,
+    /// One message, or without an index all messages of its entry.
+    Message(Origin),
+    /// Exactly these, each with the index of its partition.
+    Listed(BTreeSet<(Option<u32>, Origin)>),
+}
+
+impl LetterSelection {
+    /// Returns whether it has a message of a topic or partition.
+    pub fn has(&self, partition: &TopicName, (position, index): Origin) -> bool {
+        match self {
+            Self::All => true,
+            Self::Message(wanted) => wanted.0 == position && wanted.1.zip(index).is_none_or(|(a, b)| a == b),
+            Self::Listed(messages) => messages.contains(&(partition.partition(), (position, index))),
+        }
+    }
+}
 
 /// An unacknowledged entry of a dead-letter topic.
 pub(crate) struct Letter {
@@ -78,9 +100,8 @@ impl Letter {
         self.properties.get(property::SCHEMA_VERSION).filter(|version| !version.is_empty())
     }
 
-    /// Returns whether the letter has the message, or any message of the entry if no index is given.
-    pub(crate) fn has(&self, (position, index): Origin) -> bool {
-        self.origin.0 == position && self.origin.1.zip(index).is_none_or(|(own, wanted)| own == wanted)
+    pub(crate) fn is_in(&self, selection: &LetterSelection) -> bool {
+        selection.has(&self.source.0, self.origin)
     }
 }
 

@@ -10,7 +10,7 @@ use weir_types::{Field, MessagePosition, Position, TopicName};
 use super::backlog::{Backlog, Origin};
 use super::cursor::Cursor;
 use super::stored::StoredEntries;
-use crate::Gateway;
+use crate::{Gateway, LetterSelection};
 
 impl Gateway {
     /// Diagnoses a message of a non-partitioned topic or a partition, and optionally evaluates it as a dry run.
@@ -96,7 +96,7 @@ impl Gateway {
         let cursor = Cursor::fetch(&self.rest, topic, subscription).await?;
         let mut quarantine = Backlog::open(self, topic, subscription).await?;
         while let Some(letter) = quarantine.next().await? {
-            if letter.has((position, Some(index))) {
+            if letter.is_in(&LetterSelection::Message((position, Some(index)))) {
                 return Ok(("quarantined", format!("is in quarantine: {}", letter.record.reason)));
             }
         }

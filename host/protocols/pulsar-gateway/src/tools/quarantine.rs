@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use weir_filter::Spans;
 use weir_inspect::ToolError;
-use weir_model::Quarantined;
+use weir_model::{QuarantineChanged, Quarantined};
 use weir_pulsar_common::RequestError;
 use weir_types::{Domain, Position, TopicName};
 use weir_wire::pulsar::ServerError;
@@ -19,7 +19,7 @@ use weir_wire::pulsar::command::{
 };
 
 pub use self::release::Destination;
-use super::backlog::{Backlog, Letter, Origin, format_origin};
+use super::backlog::{Backlog, Letter, LetterSelection, Origin, format_origin};
 use super::stored::EARLIEST;
 use crate::Gateway;
 use crate::cluster::Cluster;
@@ -81,7 +81,8 @@ impl Gateway {
                     }
                     let Quarantined { kind, class, version, sha256, reason, .. } = &letter.record;
                     bytes += kind.len() + class.len() + version.len() + sha256.len() + reason.len();
-                    page.push(letter.record);
+                    let released = self.is_released(topic, name, &letter);
+                    page.push(Quarantined { released, ..letter.record });
                     // A state that was restored or replaced may not know this quarantine.
                     self.quarantines.add(topic, name, 0);
                 }
@@ -95,28 +96,50 @@ impl Gateway {
         .await
     }
 
-    /// Acknowledges all dead letters of a message, or of all messages, and returns the number of messages. A recovery
-    /// then skips them.
+    /// Acknowledges all dead letters of some messages, except those that have been released. A recovery then skips them.
     ///
     /// # Errors
-    /// Fails if the cluster cannot be read, the message is not quarantined, or the dead letters have a consumer.
-    /// If the backlog is too long for one request, it drops what it has found and then fails.
+    /// Fails if the cluster cannot be read, the dead letters have a consumer, or a single message is not quarantined or has been
+    /// released. If the backlog is too long for one request, it drops what it has found and then fails.
     pub async fn drop_quarantined(
         &self,
         topic: &TopicName,
         subscription: &str,
-        message: Option<Origin>,
-    ) -> Result<u64, ToolError> {
+        selection: &LetterSelection,
+    ) -> Result<QuarantineChanged, ToolError> {
+        if self.bindings.recovery(&topic.base(), subscription).is_some_and(|it| it.holds_delivery()) {
+            return Err(ToolError::NotAllowed(format!(
+                "a recovery of subscription {subscription} is starting, and may return these messages; try again"
+            )));
+        }
         self.run_tool(async {
-            let is_selected = |letter: &Letter| message.is_none_or(|message| letter.has(message));
+            let mut released = 0;
+            let is_selected = |letter: &Letter| {
+                let is_released = letter.is_in(selection) && self.is_released(topic, subscription, letter);
+                released += u64::from(is_released && letter.is_first);
+                letter.is_in(selection) && !is_released
+            };
             let remember = |source| self.remember_dropped(subscription, source);
-            match (self.drop_selected(topic, subscription, is_selected, remember).await?, message) {
-                (None | Some(0), Some(message)) => Err(not_quarantined(topic, subscription, message)),
-                (Some(messages), _) => Ok(messages),
-                (None, None) => self.ensure_exists(topic, Some(subscription)).await.map(|()| 0),
+            let dropped = self.drop_selected(topic, subscription, is_selected, remember).await?;
+            let kept = (released > 0).then(|| {
+                format!("released messages cannot be dropped, because they return to the subscription; that applies to {released}")
+            });
+            match (dropped, selection, kept) {
+                (Some(0), _, Some(reason)) => Err(ToolError::NotAllowed(reason)),
+                (None | Some(0), LetterSelection::Message(message), _) => {
+                    Err(not_quarantined(topic, subscription, *message))
+                }
+                (Some(messages), _, kept) => Ok(QuarantineChanged { messages, warnings: Vec::from_iter(kept) }),
+                (None, ..) => self.ensure_exists(topic, Some(subscription)).await.map(|()| QuarantineChanged::default()),
             }
         })
         .await
+    }
+
+    /// Returns whether a recovery is returning the message of a dead letter.
+    fn is_released(&self, topic: &TopicName, subscription: &str, letter: &Letter) -> bool {
+        let recovery = self.bindings.recovery(&topic.base(), subscription);
+        recovery.is_some_and(|recovery| recovery.letters.has_whole(letter.entry.position) == Some(true))
     }
 
     /// Returns the partition and the message of each dead letter of a subscription, with the letter's own position.
@@ -165,7 +188,7 @@ impl Gateway {
         &self,
         topic: &TopicName,
         subscription: &str,
-        is_selected: impl Fn(&Letter) -> bool,
+        mut is_selected: impl FnMut(&Letter) -> bool,
         on_dropped: impl Fn((TopicName, Origin)),
     ) -> Result<Option<u64>, ToolError> {
         let mut backlog = Backlog::open(self, topic, subscription).await?;

@@ -1,12 +1,13 @@
 // The part of the binding editor that stops it from overwriting a change that the user has not seen.
 
+import { revisionOf } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { go, href, targetOf } from "../../lib/links.js";
 import { card, notice, padded } from "../../ui/content.js";
 import { button } from "../../ui/controls.js";
-import { bindingSummary, findBinding, isSameBinding, isSameTarget, revisionOf } from "./stored.js";
+import { bindingSummary, findBinding, isSameBinding, isSameTarget } from "./stored.js";
 
-/** @typedef {{ target: Target, wanted?: Binding, retry: () => unknown }} Change Without `wanted`, it is a deletion. */
+/** @typedef {{ target: Target, wanted?: Binding, retry: () => unknown }} Edit Without `wanted`, it is a deletion. */
 
 /** @param {Binding | undefined} seen
  * @param {Binding | undefined} active */
@@ -30,7 +31,7 @@ export function conflictGuard(page, base) {
 
   /** Compares the active binding with the one that the user has seen, and shows a conflict. The outcome is `made` if
    * the change is in effect already, as after a lost response.
-   * @param {Change} change
+   * @param {Edit} edit
    * @returns {Promise<"seen" | "made" | "conflict">} */
   async function check({ target, wanted, retry }) {
     const [seen, active] = [seenAt(target), await findBinding(target)];

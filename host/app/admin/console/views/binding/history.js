@@ -1,6 +1,6 @@
 // The changes of a binding, with rollback and recovery.
 
-import { call, get, isStale } from "../../lib/api.js";
+import { get, post, revisionOf } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural, time } from "../../lib/format.js";
 import { targetOf } from "../../lib/links.js";
@@ -20,20 +20,9 @@ import {
   describeIdentity,
   findBinding,
   isSameBinding,
-  revisionOf,
 } from "./stored.js";
 
 const REFRESH_MS = 10_000;
-
-/** Returns to the result of a change, if the active binding is still this one.
- * @param {Target} target
- * @param {Binding | undefined} active
- * @param {Query} query */
-const restore = (target, active, query) =>
-  call("POST", "bindings/rollback", { ...target, ...query, expect: revisionOf(active) }).catch((cause) => {
-    if (!isStale(cause)) throw cause;
-    throw new Error("The binding has changed in the meantime. Check its history first.", { cause });
-  });
 
 /** Undoes a change and all later ones.
  * @param {{ target: Target, active: Binding | undefined, change: BindingChange, later: number }} request
@@ -49,8 +38,9 @@ function rollBack({ target, active, change, later }, report) {
       : active && changePreview({ remove: [targetOf(active)] }),
     recover.node,
   ];
-  confirm({ title: "Roll back this binding?", body, label: "Roll back" }, async () => {
-    report(await restore(target, active, { to: String(change.number - 1), recover: recover.read() }));
+  confirm({ title: "Roll back this binding?", body, label: "Roll back" }, async (send) => {
+    const params = { ...target, to: String(change.number - 1), expect: revisionOf(active) };
+    report(await send("POST bindings/rollback", { ...params, recover: recover.read() }));
     return "Binding rolled back";
   });
 }
@@ -75,7 +65,13 @@ async function changes(page, target, panel) {
   const [last] = all;
   // With a binding that has changed since, `expect` could make the request a second rollback.
   const isRolledBack = last?.restores !== undefined && isSameBinding(last.after, active);
-  const showAgain = () => restore(target, active, { to: String(last.restores), "for-rewind": true });
+  const showAgain = () =>
+    post("bindings/rollback", {
+      ...target,
+      to: String(last.restores),
+      "for-rewind": true,
+      expect: revisionOf(active),
+    });
   return [
     isFixed && notice("plain", "This binding is in the configuration file. Roll it back there."),
     all.length

@@ -37,7 +37,11 @@ async function alternatives(wanted) {
     records.filter(({ action }) => action === "binding.remove"),
     ({ target, detail }) => `Deleted: ${shortTopic(target)}, ${detail}`,
   );
-  const deleted = [...removals].map(([text, [{ target }]]) => ({ name: target, node: text }));
+  const deleted = [...removals].map(([text, all]) => {
+    // An old record lacks the binding's id.
+    const id = all.find((record) => record.binding)?.binding;
+    return { name: all[0].target, node: id ? link(text, href("binding/history", id)) : text };
+  });
   const likeness = (/** @type {{ name: string }} */ { name }) => commonPrefix(name, nameOf(wanted));
   const all = [...deleted, ...existing].sort((a, b) => likeness(b) - likeness(a));
   return (

@@ -1,6 +1,6 @@
 // Mistakes in the binding editor, named in the terms of its form.
 
-import { isInvalid, sendJson } from "../../lib/api.js";
+import { isInvalid, post } from "../../lib/api.js";
 import { reasonOf } from "../../lib/format.js";
 
 /** Refuses a transform in a binding that is neither required nor for one subscription.
@@ -25,7 +25,7 @@ export async function locate(binding, error) {
   if (!isInvalid(error) || new Set(filters.map((filter) => filter.class)).size === filters.length)
     return error;
   const isCause = (/** @type {Filter} */ filter) =>
-    sendJson("POST", "bindings/preview", { ...binding, filters: [filter] }, { count: 1 }).then(
+    post("bindings/preview", { count: 1 }, { ...binding, filters: [filter] }).then(
       () => false,
       (own) => reasonOf(own) === reasonOf(error),
     );

@@ -26,10 +26,6 @@ export const isSameTarget = (a, b) =>
 export const findBinding = async (target) =>
   (await get("bindings")).find((binding) => isSameTarget(binding, target));
 
-/** Returns the value of `expect` that makes weir refuse a change unless this is still the active binding.
- * @param {Binding | undefined} binding */
-export const revisionOf = (binding) => binding?.revision ?? "none";
-
 /** Compares what two bindings do. Each can be listed, from a history or from the editor.
  * @param {Binding | null | undefined} a
  * @param {Binding | null | undefined} b */

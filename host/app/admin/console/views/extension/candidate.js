@@ -1,6 +1,6 @@
 // A shadow candidate, side by side with the active version.
 
-import { classPath, get } from "../../lib/api.js";
+import { get } from "../../lib/api.js";
 import { h, rolling } from "../../lib/dom.js";
 import { buildLabel, count, nanos, percent, plural, shortTopic, time } from "../../lib/format.js";
 import { whyHref } from "../../lib/links.js";
@@ -74,7 +74,7 @@ export async function candidateTab(page, extension) {
       lacksToken(page.session) ? needsToken("see the comparison") : needsContent("the comparison"),
     ];
   }
-  const diff = await get(`${classPath(name)}/diff`);
+  const diff = await get("extensions/{class}/diff", { class: name });
   const different = diff.messages - diff.agreements;
   const comparison = diff.messages
     ? `Its verdict differed on ${count(different)} of ${plural(diff.messages, "message")}.`

@@ -1,25 +1,18 @@
 // The dialogs that promote, roll back or remove an extension. Each shows what weir has found in a dry run, and its
 // confirmation applies only to the state of that run.
 
-import { call, classPath, isStale } from "../../lib/api.js";
+import { post, revisionOf } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { buildLabel } from "../../lib/format.js";
 import { pretty } from "../../lib/json.js";
 import { go, href } from "../../lib/links.js";
-import { code, facts, failure, notice } from "../../ui/content.js";
+import { code, facts, notice } from "../../ui/content.js";
 import { checkbox } from "../../ui/controls.js";
-import { confirm, dialog } from "../../ui/dialogs.js";
+import { confirm, stateFor } from "../../ui/dialogs.js";
 import { listingEffects } from "../../ui/effects.js";
 import { recoveryChoice } from "../../ui/recovery.js";
 
 /** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
-
-/** Words the error of a request with `expect`.
- * @param {string} subject */
-export const explainStale = (subject) => (/** @type {unknown} */ cause) => {
-  if (!isStale(cause)) throw cause;
-  throw new Error(`The ${subject} has changed in the meantime. Nothing was done; check it first.`, { cause });
-};
 
 /** Returns whether a class can be in a binding.
  * @param {Extension} extension */
@@ -29,16 +22,12 @@ export const isStep = ({ kinds }) => kinds.some((kind) => kind !== "lister");
 export const configBlock = (config) => h("pre", "", pretty(config ?? {}));
 
 /** @param {Extension} extension
- * @param {{ change: string, title: string, label: string, style?: string, text: Child, choice?: Child }} question
- * @param {(query: Query) => Promise<string>} action */
-async function ask({ class: name, scope }, { change, text, choice, ...question }, action) {
-  /** @type {ClassPreview} */
-  let preview;
-  try {
-    preview = await call("POST", `${classPath(name)}/preview`, { change, scope });
-  } catch (error) {
-    return void dialog(question.title, failure(error));
-  }
+ * @param {{ action: "promote" | "remove" | "rollback", title: string, label: string, style?: string, text: Child, choice?: Child }} question
+ * @param {(change: Change, params: { class: string, force: boolean, expect: string }) => Promise<string>} send */
+async function ask({ class: name, scope }, { action, text, choice, ...question }, send) {
+  const request = post("extensions/{class}/preview", { class: name, change: action, scope });
+  const preview = await stateFor(question.title, request);
+  if (!preview) return;
   const { version, "version-before": before, obstacle } = preview;
   const force = checkbox("Do it anyway");
   const body = [
@@ -53,10 +42,8 @@ async function ask({ class: name, scope }, { change, text, choice, ...question }
     choice,
     obstacle && force.node,
   ];
-  confirm({ ...question, body }, () =>
-    action({ force: force.read(), expect: preview.revision }).catch(
-      explainStale(change === "promote" ? "candidate" : "extension"),
-    ),
+  confirm({ ...question, body }, (change) =>
+    send(change, { class: name, force: force.read(), expect: preview.revision }),
   );
 }
 
@@ -65,14 +52,14 @@ async function ask({ class: name, scope }, { change, text, choice, ...question }
 export function promote(extension, comparison) {
   const text = `The candidate becomes active at once. ${comparison}`;
   const question = {
-    change: "promote",
+    action: /** @type {const} */ ("promote"),
     title: "Promote the candidate?",
     label: "Promote",
     style: "primary",
     text,
   };
-  return ask(extension, question, async (query) => {
-    const { reconfigured } = await call("POST", `${classPath(extension.class)}/promote`, query);
+  return ask(extension, question, async (change, params) => {
+    const { reconfigured } = await change("POST extensions/{class}/promote", params);
     go(href("extension", { class: extension.class }));
     return `Candidate promoted${reconfigured ? ", with its configuration" : ""}`;
   });
@@ -83,17 +70,14 @@ export function promote(extension, comparison) {
 export function rollBack(extension, panel) {
   const recover = recoveryChoice(isStep(extension));
   const question = {
-    change: "rollback",
+    action: /** @type {const} */ ("rollback"),
     title: `Roll back ${extension.class}?`,
     label: "Roll back",
     text: "It applies at once.",
     choice: recover.node,
   };
-  return ask(extension, question, async (query) => {
-    const result = await call("POST", `${classPath(extension.class)}/rollback`, {
-      ...query,
-      recover: recover.read(),
-    });
+  return ask(extension, question, async (change, params) => {
+    const result = await change("POST extensions/{class}/rollback", { ...params, recover: recover.read() });
     panel.show(result);
     return `Rolled back to ${buildLabel(result)}${result["configuration-too"] ? " and the previous configuration" : ""}`;
   });
@@ -108,9 +92,9 @@ export function remove(extension) {
     : `Its previous versions and its candidate are removed too. To use it again, ${again} again.`;
   return ask(
     extension,
-    { change: "remove", title: `Remove ${name}?`, label: "Remove", text },
-    async (query) => {
-      await call("DELETE", classPath(name), { ...query, scope });
+    { action: "remove", title: `Remove ${name}?`, label: "Remove", text },
+    async (change, params) => {
+      await change("DELETE extensions/{class}", { ...params, scope });
       go(href("extensions"));
       return `${name} removed`;
     },
@@ -118,18 +102,19 @@ export function remove(extension) {
 }
 
 /** @param {Extension} extension */
-export function acceptRollback({ class: name, revision, "unaccepted-rollback": restored }) {
+export function acceptRollback(extension) {
+  const { class: name, "unaccepted-rollback": restored } = extension;
   const body = `A failed trial has restored this ${restored}. Subscriptions that may never have run with it are paused, and resume if you accept it.`;
-  confirm({ title: `Accept the rollback of ${name}?`, body, label: "Accept" }, async () => {
-    const query = { accept: true, expect: revision };
-    const active = await call("POST", `${classPath(name)}/rollback`, query).catch(explainStale("extension"));
+  confirm({ title: `Accept the rollback of ${name}?`, body, label: "Accept" }, async (change) => {
+    const params = { class: name, accept: true, expect: revisionOf(extension) };
+    const active = await change("POST extensions/{class}/rollback", params);
     return `Accepted ${buildLabel(active)}`;
   });
 }
 
 /** @param {Extension} extension
  * @param {Build} candidate */
-export function discard({ class: name, revision }, candidate) {
+export function discard(extension, candidate) {
   const body = h(
     "p",
     "",
@@ -137,10 +122,12 @@ export function discard({ class: name, revision }, candidate) {
     code(buildLabel(candidate)),
     " and its comparison are deleted. The active version stays.",
   );
-  confirm({ title: "Discard the candidate?", body, label: "Discard" }, async () => {
-    await call("DELETE", classPath(name), { shadow: true, expect: revision }).catch(
-      explainStale("candidate"),
-    );
+  confirm({ title: "Discard the candidate?", body, label: "Discard" }, async (change) => {
+    await change("DELETE extensions/{class}", {
+      class: extension.class,
+      shadow: true,
+      expect: revisionOf(extension),
+    });
     return "Candidate discarded";
   });
 }

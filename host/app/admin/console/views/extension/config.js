@@ -1,6 +1,6 @@
 // The configuration of a class.
 
-import { call, classPath, get, isInvalid, sendJson } from "../../lib/api.js";
+import { get, isInvalid, post, revisionOf, schemaOf } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { keepDraft, keptForm, takeDraft } from "../../lib/draft.js";
 import { time } from "../../lib/format.js";
@@ -8,14 +8,14 @@ import { isSameJson } from "../../lib/json.js";
 import { go } from "../../lib/links.js";
 import { isViewer, lacksToken } from "../../lib/session.js";
 import { configSummary } from "../../ui/chain.js";
-import { badge, card, draftNotice, facts, failure, needsToken, notice, padded } from "../../ui/content.js";
+import { badge, card, draftNotice, facts, needsToken, notice, padded } from "../../ui/content.js";
 import { actionForm, button, submit } from "../../ui/controls.js";
-import { confirm, dialog } from "../../ui/dialogs.js";
+import { confirm, stateFor } from "../../ui/dialogs.js";
 import { TIMEOUT_SECONDS, noPreview, pendingPreview, previewFindings } from "../../ui/effects.js";
 import { live } from "../../ui/live.js";
 import { recoveryChoice } from "../../ui/recovery.js";
 import { configEditor } from "../../ui/schema-form.js";
-import { configBlock, explainStale, isStep } from "./changes.js";
+import { configBlock, isStep } from "./changes.js";
 
 /** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
 
@@ -30,11 +30,10 @@ const overrides = ({ "overridden-by": uses = [] }) =>
   );
 
 /** @param {string} name
- * @param {unknown} config
- * @returns {Promise<ChangePreview | null>} */
+ * @param {unknown} config */
 async function previewConfig(name, config) {
   const query = { tenant: name.split("@")[1], timeout: TIMEOUT_SECONDS };
-  return (await sendJson("POST", "manifest/diff", { extensions: [{ class: name, config }] }, query)).preview;
+  return (await post("manifest/diff", query, { extensions: [{ class: name, config }] })).preview;
 }
 
 /** @typedef {{ config: unknown, base: unknown }} Edit `base` is the configuration from which it started. */
@@ -44,7 +43,7 @@ async function previewConfig(name, config) {
  * @param {Edit} edit */
 async function save(form, name, { config, base }) {
   // The revision is read first, so that a change during the preview makes the save fail.
-  const now = await call("GET", classPath(name));
+  const now = await get("extensions/{class}", { class: name });
   const findings = await previewConfig(name, config).then(
     (preview) => preview && previewFindings(preview),
     (error) => {
@@ -66,10 +65,8 @@ async function save(form, name, { config, base }) {
     findings,
   ];
   const answer = isConflict ? { label: "Replace it with mine" } : { label: "Save", style: "primary" };
-  confirm({ title: `Configure ${name}?`, body, ...answer }, async () => {
-    await sendJson("PUT", `${classPath(name)}/config`, config, { expect: now.revision }).catch(
-      explainStale("extension"),
-    );
+  confirm({ title: `Configure ${name}?`, body, ...answer }, async (change) => {
+    await change("PUT extensions/{class}/config", { class: name, expect: revisionOf(now) }, config);
     go(location.hash);
     return "Configuration saved";
   });
@@ -78,23 +75,16 @@ async function save(form, name, { config, base }) {
 /** @param {string} name */
 async function reset(name) {
   const title = `Reset the configuration of ${name}?`;
-  /** @type {Extension} */
-  let now;
-  try {
-    now = await call("GET", classPath(name));
-  } catch (error) {
-    return void dialog(title, failure(error));
-  }
+  const now = await stateFor(title, get("extensions/{class}", { class: name }));
+  if (!now) return;
   const body = [
     h("p", "", "The class gets an empty configuration at once. This one is deleted:"),
     configBlock(now.config),
     overrides(now),
     pendingPreview(previewConfig(name, {})),
   ];
-  confirm({ title, body, label: "Reset" }, async () => {
-    await call("DELETE", `${classPath(name)}/config`, { expect: now.revision }).catch(
-      explainStale("extension"),
-    );
+  confirm({ title, body, label: "Reset" }, async (change) => {
+    await change("DELETE extensions/{class}/config", { class: name, expect: revisionOf(now) });
     go(location.hash);
     return "Configuration reset";
   });
@@ -102,10 +92,12 @@ async function reset(name) {
 
 /** @param {Extension} extension
  * @param {ReplacedConfig} replaced */
-const restore = ({ class: name, revision }, { sha256 }, recover = false) =>
-  call("POST", `${classPath(name)}/rollback`, { config: true, to: sha256, expect: revision, recover }).catch(
-    explainStale("extension"),
-  );
+const restoring = (extension, { sha256 }) => ({
+  class: extension.class,
+  config: true,
+  to: sha256,
+  expect: revisionOf(extension),
+});
 
 /** @param {Extension} extension
  * @param {ReplacedConfig} replaced */
@@ -120,8 +112,11 @@ function rollBack(extension, replaced) {
   ];
   confirm(
     { title: `Roll back the configuration of ${extension.class}?`, body, label: "Roll back" },
-    async () => {
-      rolledBack = await restore(extension, replaced, recover.read());
+    async (change) => {
+      rolledBack = await change("POST extensions/{class}/rollback", {
+        ...restoring(extension, replaced),
+        recover: recover.read(),
+      });
       go(location.hash);
       return "Configuration rolled back";
     },
@@ -153,7 +148,7 @@ function previousCard(extension, panel) {
   ];
   return card(
     "Previous configurations",
-    active && panel.showAgain(() => restore(extension, active)),
+    active && panel.showAgain(() => post("extensions/{class}/rollback", restoring(extension, active))),
     padded(
       active && h("p", "", "The last change has been undone."),
       history.filter((replaced) => replaced !== active).flatMap(block),
@@ -185,8 +180,7 @@ function settingsForm(page, { class: name, config, "config-set-by": origin }, sc
  * @param {RecoveryPanel} panel */
 export async function configTab(page, extension, panel) {
   if (lacksToken(page.session)) return needsToken("see and edit the configuration");
-  const path = classPath(extension.class);
-  const schema = await get(`${path}/schema`);
+  const schema = await schemaOf(extension.class);
   const isFromFile = extension["config-set-by"] === "file";
   const isFixed = isFromFile || isViewer(page.session);
   if (rolledBack) panel.show(rolledBack);
@@ -207,6 +201,9 @@ export async function configTab(page, extension, panel) {
       ),
       card("Schema", null, padded(configBlock(schema))),
     ),
-    !isFixed && live(page, async () => previousCard(await call("GET", path), panel)),
+    !isFixed &&
+      live(page, async () =>
+        previousCard(await get("extensions/{class}", { class: extension.class }), panel),
+      ),
   ];
 }

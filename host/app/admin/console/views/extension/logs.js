@@ -1,6 +1,6 @@
 // The log of an extension, newest line first.
 
-import { classPath, lines } from "../../lib/api.js";
+import { lines } from "../../lib/api.js";
 import { h, rolling } from "../../lib/dom.js";
 import { buildLabel, time } from "../../lib/format.js";
 import { badge, empty } from "../../ui/content.js";
@@ -21,7 +21,7 @@ export const logsTab = (page, name) =>
     async load(slice) {
       /** @type {LogLine[]} */
       const all = [];
-      for await (const group of lines(`${classPath(name)}/logs`, { lines: 1000 }, page.signal))
+      for await (const group of lines("extensions/{class}/logs", { class: name, lines: 1000 }, page.signal))
         all.push(...group);
       return sliceOf(all.reverse(), slice, (line) => [line.level, line.about, line.text].join(" "));
     },

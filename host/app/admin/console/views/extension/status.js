@@ -1,6 +1,6 @@
 // The state, statistics and versions of an extension.
 
-import { call, classPath, get } from "../../lib/api.js";
+import { get, post, revisionOf } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { bytes, count, micros, percent, plural, time } from "../../lib/format.js";
 import { href } from "../../lib/links.js";
@@ -8,7 +8,7 @@ import { isViewer } from "../../lib/session.js";
 import { badge, card, code, facts, link, notice, padded, stat } from "../../ui/content.js";
 import { button } from "../../ui/controls.js";
 import { table } from "../../ui/lists.js";
-import { acceptRollback, explainStale, isStep, remove, rollBack } from "./changes.js";
+import { acceptRollback, isStep, remove, rollBack } from "./changes.js";
 
 /** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
 
@@ -57,9 +57,8 @@ function versionsCard({ session }, extension, panel) {
   ];
   const disabled = session["read-only"];
   const isRestored = !extension.scope && !disabled && rolledBack[0]?.at >= extension.since;
-  const again = { to: extension.sha256, expect: extension.revision };
-  const repeat = () =>
-    call("POST", `${classPath(extension.class)}/rollback`, again).catch(explainStale("extension"));
+  const again = { class: extension.class, to: extension.sha256, expect: revisionOf(extension) };
+  const repeat = () => post("extensions/{class}/rollback", again);
   return card(
     "Versions",
     !isViewer(session) && [

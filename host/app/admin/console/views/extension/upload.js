@@ -1,12 +1,12 @@
 // Uploading a component, by drag and drop or from a file dialog.
 
-import { call, classPath, get } from "../../lib/api.js";
-import { h } from "../../lib/dom.js";
-import { bytes } from "../../lib/format.js";
+import { get, isStale, revisionOf } from "../../lib/api.js";
+import { fill, h } from "../../lib/dom.js";
+import { buildLabel, bytes } from "../../lib/format.js";
 import { go, href } from "../../lib/links.js";
 import { code, facts } from "../../ui/content.js";
-import { button, field, input, override, select } from "../../ui/controls.js";
-import { confirm, dialog } from "../../ui/dialogs.js";
+import { button, checkbox, field, input, override, select } from "../../ui/controls.js";
+import { confirm, dialog, stateFor } from "../../ui/dialogs.js";
 import { icon } from "../../ui/icons.js";
 import { suggesting } from "../../ui/pickers.js";
 import { jsonEditor } from "../../ui/schema-form.js";
@@ -14,20 +14,20 @@ import { jsonEditor } from "../../ui/schema-form.js";
 /** @typedef {{ name?: string, shadow?: boolean, isLister?: boolean }} Destination Without a name, the component names its class. */
 
 const MODES = [
-  ["active", "Activate it now, replacing any active version"],
+  ["active", "Activate it now"],
   ["shadow", "Run it in shadow mode, as a candidate"],
 ];
 
 /** @param {File} file
  * @param {unknown} config
- * @param {File | undefined} signature
- * @returns {RequestInit} */
+ * @param {File | undefined} signature */
 function uploadBody(file, config, signature) {
   const json = new Blob([JSON.stringify(config) ?? ""]);
-  const headers = new Headers();
-  if (json.size) headers.set("X-Weir-Config-Bytes", String(json.size));
-  if (signature) headers.set("X-Weir-Signature-Bytes", String(signature.size));
-  return { headers, body: new Blob([json, signature ?? "", file]) };
+  const headers = {
+    ...(json.size && { "X-Weir-Config-Bytes": String(json.size) }),
+    ...(signature && { "X-Weir-Signature-Bytes": String(signature.size) }),
+  };
+  return { headers, content: new Blob([json, signature ?? "", file]) };
 }
 
 /** @param {Registered} result */
@@ -41,6 +41,9 @@ function announce({ class: name, candidate, unchanged, reconfigured }) {
  * @param {Destination} destination
  * @param {File} file */
 async function upload({ superuser }, { name, shadow, isLister }, file) {
+  const title = "Upload an extension";
+  const active = name ? await stateFor(title, get("extensions/{class}", { class: name })) : undefined;
+  if (name && !active) return;
   // Without the list, a tenant can still be typed.
   const tenants = async () => (await get("tenants").catch(() => [])).map((it) => it.name);
   const tenant = input(
@@ -51,9 +54,16 @@ async function upload({ superuser }, { name, shadow, isLister }, file) {
   const mode = select(MODES, { value: shadow ? "shadow" : "active" });
   const config = jsonEditor({ name: "Configuration", schema: {}, required: false });
   const signature = input({ type: "file" });
-  const anyway = override();
+  const [anyway, replace, question] = [override(), checkbox("Upload it to that class anyway"), h("div")];
+  // Only weir can tell which class a file declares, so it is taken for a new one until weir has named it.
+  let reported = "none";
   const body = [
-    facts({ File: `${file.name} (${bytes(file.size)})`, Class: name }),
+    facts({
+      File: `${file.name} (${bytes(file.size)})`,
+      Class: name,
+      "Active version": active && buildLabel(active),
+      Candidate: active?.candidate && buildLabel(active.candidate),
+    }),
     !isLister && field("Mode", mode),
     !name && suggesting("Tenant", tenant, tenants),
     h(
@@ -62,20 +72,35 @@ async function upload({ superuser }, { name, shadow, isLister }, file) {
       h("summary", "", "More options"),
       h("div", "stack", config.node, field("Signature", signature)),
     ),
+    question,
     anyway.node,
   ];
-  confirm({ title: "Upload an extension", body, label: "Upload", style: "primary" }, async () => {
-    const query = { shadow: mode.value === "shadow", tenant: !name && tenant.value.trim() };
-    const options = uploadBody(file, config.read(), signature.files?.[0]);
-    /** @type {Registered} */
-    const result = await anyway.send((isForced) =>
-      call(
-        name ? "PUT" : "POST",
-        name ? classPath(name) : "extensions",
-        { ...query, force: isForced && !query.shadow },
-        options,
-      ),
-    );
+  confirm({ title, body, label: "Upload", style: "primary" }, async (change) => {
+    const { headers, content } = uploadBody(file, config.read(), signature.files?.[0]);
+    const isCandidate = mode.value === "shadow";
+    const result = await anyway.send(async (isForced) => {
+      const params = { shadow: isCandidate, force: isForced && !isCandidate };
+      if (name)
+        return change(
+          "PUT extensions/{class}",
+          { ...params, class: name, expect: revisionOf(active) },
+          content,
+          headers,
+        );
+      const expect = replace.read() ? reported : "none";
+      return change(
+        "POST extensions",
+        { ...params, tenant: tenant.value.trim(), expect },
+        content,
+        headers,
+      ).catch((error) => {
+        if (isStale(error)) {
+          reported = error.revision;
+          fill(question, replace.node);
+        }
+        throw error;
+      });
+    });
     go(href("extension", { class: result.class, tab: result.candidate && "candidate" }));
     return announce(result);
   });

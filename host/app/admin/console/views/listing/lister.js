@@ -1,6 +1,6 @@
 // The lister in use, and the choice of another.
 
-import { call, classPath, get, isStale, sendJson } from "../../lib/api.js";
+import { get, isStale, post, revisionOf } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { go, href } from "../../lib/links.js";
 import { configSummary } from "../../ui/chain.js";
@@ -9,29 +9,29 @@ import { card, facts, link, padded } from "../../ui/content.js";
 import { actionForm, field, select, submit } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
 import { listingEffects } from "../../ui/effects.js";
-import { explainStale } from "../extension/changes.js";
+
+/** The lister that the card shows. If it has changed, the card shows the new one, and the chooser keeps its input.
+ * @typedef {{ revision: () => string, refreshIfStale: (error: unknown) => Promise<never> }} Shown */
 
 /** Previews a switch, and asks.
  * @param {string} name
  * @param {Filter | null} chosen Null for the lister of the configuration file.
- * @param {() => Promise<void>} refresh Shows the lister in use again. */
-async function switchTo(name, chosen, refresh) {
-  const preview = await sendJson("POST", "listing/diff", chosen);
+ * @param {Shown} shown */
+async function switchTo(name, chosen, shown) {
+  const preview = await post("listing/diff", { expect: shown.revision() }, chosen).catch(
+    shown.refreshIfStale,
+  );
   const expect = preview.revision;
   const body = [
     h("p", "", "It applies at once to all clients. Pattern consumers leave the topics that they lose."),
     facts({ Configuration: configSummary(chosen?.config, "whole") }),
     listingEffects(preview),
   ];
-  confirm({ title: `Use the lister ${name}?`, body, label: "Switch", style: "primary" }, async () => {
+  confirm({ title: `Use the lister ${name}?`, body, label: "Switch", style: "primary" }, async (change) => {
     const request = chosen
-      ? sendJson("PUT", "listing/lister", chosen, { expect })
-      : call("DELETE", "listing/lister", { expect });
-    /** @type {Lister} */
-    const now = await request.catch(async (error) => {
-      if (isStale(error)) await refresh();
-      return explainStale("lister")(error);
-    });
+      ? change("PUT listing/lister", { expect }, chosen)
+      : change("DELETE listing/lister", { expect });
+    const now = await request.catch(shown.refreshIfStale);
     go(location.hash);
     const { summary, undo } = now.listings ?? {};
     const parts = [`Topics are listed by ${now.class}`, summary, undo && `to undo that, run ${undo}`];
@@ -41,8 +41,8 @@ async function switchTo(name, chosen, refresh) {
 
 /** @param {Filter} active
  * @param {Extension[]} extensions
- * @param {() => Promise<void>} refresh */
-function chooser(active, extensions, refresh) {
+ * @param {Shown} shown */
+function chooser(active, extensions, shown) {
   const listers = extensions.filter(
     (it) => it.kinds.includes("lister") && !it.scope && !it.class.includes("@"),
   );
@@ -63,7 +63,7 @@ function chooser(active, extensions, refresh) {
 
   configure();
   const form = actionForm(
-    () => switchTo(choice.value, settings.read(), refresh),
+    () => switchTo(choice.value, settings.read(), shown),
     [field("Lister class", choice), body],
     submit("Use this lister"),
   );
@@ -78,7 +78,7 @@ async function load(signal) {
   ]);
   const isRegistered = extensions.some((it) => it.class === lister.class && !it.scope);
   /** @type {Extension | undefined} */
-  const details = isRegistered ? await call("GET", classPath(lister.class), {}, { signal }) : undefined;
+  const details = isRegistered ? await get("extensions/{class}", { class: lister.class }, signal) : undefined;
   return { lister, extensions, details, own: details?.["overridden-by"]?.find((use) => use.lister)?.config };
 }
 
@@ -86,9 +86,19 @@ async function load(signal) {
 export async function listerCard({ session, signal }) {
   const mayChange = session.superuser && !session["read-only"];
   const [origin, summary, footer] = [h("span"), h("div"), h("div")];
+  let revision = "none";
+  /** @type {Shown} */
+  const shown = {
+    revision: () => revision,
+    async refreshIfStale(error) {
+      if (isStale(error)) show(await load(signal));
+      throw error;
+    },
+  };
 
   /** @param {Awaited<ReturnType<typeof load>>} state */
   function show({ lister, details, own }) {
+    revision = revisionOf(lister);
     fill(
       origin,
       lister.origin === "file" ? "From the configuration file" : `Instead of ${lister.configured}`,
@@ -105,16 +115,11 @@ export async function listerCard({ session, signal }) {
         ),
       }),
     );
-    const reset = () => switchTo(lister.configured, null, refresh);
+    const reset = () => switchTo(lister.configured, null, shown);
     fill(
       footer,
       mayChange && lister.origin !== "file" && actionForm(reset, null, submit("Return to the default", "")),
     );
-  }
-
-  /** The chooser keeps its input. */
-  async function refresh() {
-    show(await load(signal));
   }
 
   const first = await load(signal);
@@ -123,6 +128,6 @@ export async function listerCard({ session, signal }) {
   return card(
     "Lister in use",
     origin,
-    padded(summary, mayChange && chooser(active, first.extensions, refresh), footer),
+    padded(summary, mayChange && chooser(active, first.extensions, shown), footer),
   );
 }

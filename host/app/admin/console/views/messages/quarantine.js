@@ -1,14 +1,14 @@
 // Quarantined messages, with release and drop.
 
-import { call, get } from "../../lib/api.js";
+import { get } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { count, plural, shortTopic, time } from "../../lib/format.js";
 import { href, whyHref } from "../../lib/links.js";
 import { isViewer } from "../../lib/session.js";
 import { MAX_PER_KIND } from "../../ui/attention.js";
-import { card, code, empty, link, notice } from "../../ui/content.js";
+import { badge, card, code, empty, link, notice } from "../../ui/content.js";
 import { button, queryForm } from "../../ui/controls.js";
-import { confirm, dialog } from "../../ui/dialogs.js";
+import { confirm, dialog, stateFor } from "../../ui/dialogs.js";
 import { PAGE_SIZE, table, wholeList } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
 import { messageContent } from "../../ui/message.js";
@@ -19,7 +19,7 @@ const REFRESH_MS = 5000;
 const MAX_COUNTED = 1000;
 
 const RELEASE = {
-  path: "release",
+  route: /** @type {const} */ ("POST quarantine/release"),
   label: "Release",
   done: "Released",
   style: "primary",
@@ -30,45 +30,43 @@ const GATEWAY_RELEASE = {
   effect: `${RELEASE.effect} Its consumers reconnect, and the messages stay listed until they have arrived.`,
 };
 const DROP = {
-  path: "drop",
+  route: /** @type {const} */ ("POST quarantine/drop"),
   label: "Drop",
   done: "Dropped",
   style: "destructive",
-  effect: "Dropped messages are acknowledged permanently and never delivered to it.",
+  effect:
+    "Dropped messages are acknowledged permanently and are not delivered to it, unless it is rewound to them.",
 };
 
-/** The buttons for one message or, without an id, for all messages of a subscription.
- * @param {Session} session
- * @param {{ topic: string, subscription: string, id?: string }} selection */
-function actions(session, { topic, subscription, id }) {
-  return [session.mode === "gateway" ? GATEWAY_RELEASE : RELEASE, DROP].map(
-    ({ path, label, done, style, effect }) => {
-      const title = `${label} ${id ? `message ${id}` : "all quarantined messages"}?`;
-      const ask = () =>
-        confirm(
-          {
-            title,
-            body: `This affects the subscription ${subscription} of ${shortTopic(topic)}. ${effect}`,
-            label,
-            style,
-          },
-          async () => {
-            const { messages } = await call("POST", `quarantine/${path}`, {
-              topic,
-              subscription,
-              message: id,
-              all: !id,
-            });
-            return `${done} ${plural(messages, "message")}`;
-          },
-        );
-      return button(id ? label : `${label} all`, ask, {
-        style: path === "drop" ? "small danger" : "small",
-        disabled: session["read-only"],
-      });
-    },
-  );
+/** @typedef {{ topic: string, subscription: string, id?: string }} Selected One message, or without an id all. */
+
+/** @param {typeof RELEASE | typeof DROP} action
+ * @param {Selected} selection */
+async function ask({ route, label, done, style, effect }, { topic, subscription, id }) {
+  const title = `${label} ${id ? `message ${id}` : "all quarantined messages"}?`;
+  const selection = { topic, subscription, message: id };
+  const found = await stateFor(title, get("quarantine/count", selection));
+  if (!found) return;
+  if (!found.messages)
+    return void dialog(title, h("p", "", "No such message is left. It has been released or dropped."));
+  const scope = `${plural(found.messages, "message")} of the subscription ${subscription} of ${shortTopic(topic)}`;
+  const body = `This affects ${scope}${id ? "" : ", and none that is quarantined from now on"}. ${effect}`;
+  confirm({ title, body, label, style }, async (change) => {
+    const { messages, warnings } = await change(route, { ...selection, all: !id, expect: found.revision });
+    const text = `${done} ${plural(messages, "message")}`;
+    return warnings?.length ? { lasting: [text, ...warnings].join("; ") } : text;
+  });
 }
+
+/** @param {Session} session
+ * @param {Selected} selection */
+const actions = (session, selection) =>
+  [session.mode === "gateway" ? GATEWAY_RELEASE : RELEASE, DROP].map((action) =>
+    button(selection.id ? action.label : `${action.label} all`, () => ask(action, selection), {
+      style: action === DROP ? "small danger" : "small",
+      disabled: session["read-only"],
+    }),
+  );
 
 /** @param {Page} page
  * @param {Quarantined} row */
@@ -132,10 +130,18 @@ async function list(page) {
               "fit",
             ],
             ["Subscription", (row) => link(row.subscription, address({ subscription: row.subscription }))],
-            ["Since", (row) => time(row["quarantined-at"]), "fit"],
+            [
+              "Since",
+              (row) => [time(row["quarantined-at"]), row.released && h("div", "", badge("released", "good"))],
+              "fit",
+            ],
             ["Failure", (row) => [row.class, h("small", "clamp", row.reason)]],
             ["Attempts", (row) => count(row.times), "number"],
-            isOperator && ["Actions", (row) => h("div", "row", actions(page.session, row)), "fit"],
+            isOperator && [
+              "Actions",
+              (row) => (row.released ? "–" : h("div", "row", actions(page.session, row))),
+              "fit",
+            ],
           ]),
         )
       : empty(

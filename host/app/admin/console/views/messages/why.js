@@ -132,7 +132,11 @@ async function diagnoses(page) {
 
   /** @param {string} name */
   async function diagnose(name) {
-    const result = await get("message/why", { topic, subscription: name, message: id, again }, page.signal);
+    const result = await get(
+      "message/why",
+      { topic, subscription: name, message: id, again: Boolean(again) },
+      page.signal,
+    );
     isStored ||= result.stored;
     return diagnosisCard(page, name, result);
   }

@@ -1,6 +1,5 @@
 // The dialog that restores the previous version of a lookup table.
 
-import { call } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
 import { code, facts } from "../../ui/content.js";
@@ -12,16 +11,22 @@ const describe = ({ sha256, rows }) => [code(sha256.slice(0, 8)), ` with ${plura
 
 /** @param {LookupTable} table
  * @param {import("../../ui/recovery.js").RecoveryPanel} panel */
-export function rollBack({ name, active, previous: [before] }, panel) {
+export function rollBack({ name, revision, active, previous: [before] }, panel) {
   const recover = recoveryChoice();
   const body = [
     h("p", "", "It applies at once, and discards every newer version."),
     facts({ Active: describe(active), Afterwards: describe(before) }),
     recover.node,
   ];
-  confirm({ title: `Roll back the table ${name}?`, body, label: "Roll back" }, async () => {
-    const query = { to: before.sha256, recover: recover.read(), "allow-unconfirmed": true };
-    panel.show(await call("POST", `tables/${encodeURIComponent(name)}/rollback`, query));
+  confirm({ title: `Roll back the table ${name}?`, body, label: "Roll back" }, async (change) => {
+    const params = {
+      table: name,
+      expect: revision,
+      to: before.sha256,
+      recover: recover.read(),
+      "allow-unconfirmed": true,
+    };
+    panel.show(await change("POST tables/{table}/rollback", params));
     return "Table rolled back";
   });
 }

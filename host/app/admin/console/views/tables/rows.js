@@ -1,6 +1,6 @@
 // The first rows of a lookup table, or the one with a key.
 
-import { ApiError, call, lines } from "../../lib/api.js";
+import { ApiError, get, lines } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { count, plural } from "../../lib/format.js";
 import { plain } from "../../lib/json.js";
@@ -15,12 +15,12 @@ import { rollBack } from "./rollback.js";
 
 /** @typedef {Record<string, unknown>} Row */
 
-/** @param {string} path
+/** @param {string} name
  * @param {AbortSignal} signal */
-async function firstRows(path, signal) {
+async function firstRows(name, signal) {
   /** @type {Row[]} */
   const rows = [];
-  for await (const group of lines(`${path}/rows`, {}, signal)) {
+  for await (const group of lines("tables/{table}/rows", { table: name }, signal)) {
     rows.push(...group.slice(0, PAGE_SIZE - rows.length));
     if (rows.length === PAGE_SIZE) break;
   }
@@ -28,15 +28,15 @@ async function firstRows(path, signal) {
 }
 
 /** Tries the key as it is, and then without the white space that may have been pasted with it.
- * @param {string} path
+ * @param {string} name
  * @param {string} key
  * @returns {Promise<Row[]>} */
-const rowsWithKey = (path, key) =>
-  call("GET", `${path}/row`, { key }).then(
+const rowsWithKey = (name, key) =>
+  get("tables/{table}/row", { table: name, key }).then(
     (row) => [row],
     (error) => {
       if (!(error instanceof ApiError && error.code === "not-found")) throw error;
-      return key.trim() && key.trim() !== key ? rowsWithKey(path, key.trim()) : [];
+      return key.trim() && key.trim() !== key ? rowsWithKey(name, key.trim()) : [];
     },
   );
 
@@ -74,10 +74,8 @@ function rowsCard({ path, params: { table: name, key } }, { columns, rows: total
  * @param {import("../../ui/recovery.js").RecoveryPanel} panel */
 async function content(page, panel) {
   const { table: name, key } = page.params;
-  const path = `tables/${encodeURIComponent(name)}`;
-  /** @type {LookupTable} */
-  const details = await call("GET", path, {}, { signal: page.signal });
-  const rows = await (key ? rowsWithKey(path, key) : firstRows(path, page.signal));
+  const details = await get("tables/{table}", { table: name }, page.signal);
+  const rows = await (key ? rowsWithKey(name, key) : firstRows(name, page.signal));
   return [
     details.problem && notice("warn", `Extensions cannot use this table: ${details.problem}`),
     rowsCard(page, details.active, rows),

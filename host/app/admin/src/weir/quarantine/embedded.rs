@@ -1,13 +1,16 @@
 //! The embedded broker's quarantine, in which messages stay in place.
 
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use weir_broker::{Broker, QuarantineItem, QuarantineSelection, Topic};
+use weir_broker::{Broker, MAX_QUARANTINE_PAGE, QuarantineItem, QuarantineSelection, Topic};
 use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
 use weir_types::{MessagePosition, SeekTo, TopicName};
 
-use super::{ListParams, MessageId, PageCursor, Quarantine, ReleaseOptions, SelectParams, ShowParams, Shown};
+use super::{
+    ListParams, MessageId, PageCursor, Quarantine, ReleaseOptions, Selected, Selection, ShowParams, Shown,
+};
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -16,7 +19,7 @@ use crate::pulsar::lookup::{partition_names, topics};
 impl Quarantine for Arc<Broker> {
     fn list(&self, params: ListParams, page_size: usize) -> BoxFuture<'_, ApiResult<QuarantinePage>> {
         Box::pin(async move {
-            let mut page = QuarantinePage::default();
+            let (mut page, page_size) = (QuarantinePage::default(), page_size.min(MAX_QUARANTINE_PAGE));
             let mut subscription_found = false;
             let partitions = self.partitions(&params.topic, false)?;
             for (partition_index, topic) in (0..).zip(partition_names(&params.topic, partitions)) {
@@ -105,7 +108,7 @@ impl Quarantine for Arc<Broker> {
     fn release<'a>(
         &'a self,
         _: &'a Access,
-        params: &'a SelectParams,
+        params: &'a Selection,
         options: ReleaseOptions,
     ) -> BoxFuture<'a, ApiResult<QuarantineChanged>> {
         Box::pin(async move {
@@ -123,13 +126,17 @@ impl Quarantine for Arc<Broker> {
         })
     }
 
-    fn discard<'a>(&'a self, params: &'a SelectParams) -> BoxFuture<'a, ApiResult<u64>> {
+    fn discard<'a>(
+        &'a self,
+        _: &'a Admin,
+        params: &'a Selection,
+    ) -> BoxFuture<'a, ApiResult<QuarantineChanged>> {
         Box::pin(async move {
-            let mut messages = 0;
+            let mut dropped = QuarantineChanged::default();
             for (topic, selection) in resolve_selection(self, params).await? {
-                messages += topic.drop_quarantined(&params.subscription, selection).await?;
+                dropped.messages += topic.drop_quarantined(&params.subscription, selection).await?;
             }
-            Ok(messages)
+            Ok(dropped)
         })
     }
 
@@ -141,14 +148,12 @@ impl Quarantine for Arc<Broker> {
 /// Resolves the parameters to the topics or partitions involved and the messages selected in each.
 async fn resolve_selection(
     broker: &Arc<Broker>,
-    params: &SelectParams,
+    params: &Selection,
 ) -> ApiResult<Vec<(Arc<Topic>, QuarantineSelection)>> {
-    match params.message()? {
-        Some(message) => {
-            let topic = topic_of_message(broker, &params.topic, message).await?;
-            Ok(vec![(topic, QuarantineSelection::Messages(vec![(message.position, message.index)]))])
-        }
-        None => {
+    let ids = match &params.messages {
+        Selected::Message(id) => from_ref(id),
+        Selected::Listed(ids) => ids,
+        Selected::All => {
             let mut topics = topics(broker, &params.topic, false).await?;
             // The subscription may not exist on every partition yet.
             topics.retain(|topic| topic.subscriptions().contains(&params.subscription));
@@ -158,9 +163,16 @@ async fn resolve_selection(
                     params.subscription
                 )));
             }
-            Ok(topics.into_iter().map(|topic| (topic, QuarantineSelection::All)).collect())
+            return Ok(topics.into_iter().map(|topic| (topic, QuarantineSelection::All)).collect());
         }
+    };
+    let mut selections = Vec::new();
+    for ids in ids.chunk_by(|one, next| one.partition == next.partition) {
+        let messages = ids.iter().map(|id| (id.position, id.index)).collect();
+        let topic = topic_of_message(broker, &params.topic, &ids[0]).await?;
+        selections.push((topic, QuarantineSelection::Messages(messages)));
     }
+    Ok(selections)
 }
 
 /// Returns the topic or partition that stores a message.

@@ -6,11 +6,11 @@ use futures_util::future::BoxFuture;
 use weir_inspect::ToolError;
 use weir_model::{QuarantineChanged, QuarantinePage};
 use weir_plan::recovery::release;
-use weir_pulsar_gateway::{Destination, Gateway, Origin};
+use weir_pulsar_gateway::{Destination, Gateway, LetterSelection};
 use weir_types::access::Permission;
 use weir_types::{MessagePosition, TopicName};
 
-use super::{ListParams, PageCursor, Quarantine, ReleaseOptions, SelectParams, ShowParams, Shown};
+use super::{ListParams, PageCursor, Quarantine, ReleaseOptions, Selected, Selection, ShowParams, Shown};
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::ApiResult;
@@ -42,16 +42,21 @@ impl Quarantine for Arc<Gateway> {
     fn release<'a>(
         &'a self,
         access: &'a Access,
-        params: &'a SelectParams,
+        params: &'a Selection,
         options: ReleaseOptions,
     ) -> BoxFuture<'a, ApiResult<QuarantineChanged>> {
         Box::pin(async move {
-            let (topic, origin) = in_cluster(params)?;
+            let (topic, selection) = in_cluster(params)?;
             let Some(to) = options.to else {
                 let requester = access.requester();
-                return Ok(
-                    release(&requester, &topic, &params.subscription, origin, options.ignore_quota).await?
-                );
+                return Ok(release(
+                    &requester,
+                    &topic,
+                    &params.subscription,
+                    &selection,
+                    options.ignore_quota,
+                )
+                .await?);
             };
             // The gateway publishes with its own credentials, so the caller's rights on the target are checked here.
             access.require(&Permission::Produce(to.clone())).await?;
@@ -61,7 +66,8 @@ impl Quarantine for Arc<Gateway> {
             let detail = format!("subscription {:?}, to {}", params.subscription, destination.topic);
             let announce = |detail| access.announce("quarantine.release", audit::of_topic(&topic, detail));
             let without_outcome = announce(detail.clone()).await?;
-            let result = self.release_quarantined(&topic, &params.subscription, origin, &destination).await;
+            let result =
+                self.release_quarantined(&topic, &params.subscription, &selection, &destination).await;
             self.measure_quarantines_soon();
             // A request that fails may still have published messages.
             let outcome =
@@ -80,10 +86,16 @@ impl Quarantine for Arc<Gateway> {
         })
     }
 
-    fn discard<'a>(&'a self, params: &'a SelectParams) -> BoxFuture<'a, ApiResult<u64>> {
+    fn discard<'a>(
+        &'a self,
+        admin: &'a Admin,
+        params: &'a Selection,
+    ) -> BoxFuture<'a, ApiResult<QuarantineChanged>> {
         Box::pin(async move {
-            let (topic, origin) = in_cluster(params)?;
-            Ok(self.drop_quarantined(&topic, &params.subscription, origin).await?)
+            let (topic, selection) = in_cluster(params)?;
+            // Another instance may just have released the messages.
+            admin.refresh().await?;
+            Ok(self.drop_quarantined(&topic, &params.subscription, &selection).await?)
         })
     }
 
@@ -93,8 +105,16 @@ impl Quarantine for Arc<Gateway> {
     }
 }
 
-/// Returns the topic or partition in a gateway's cluster, and the selected message, or `None` for all.
-fn in_cluster(params: &SelectParams) -> ApiResult<(TopicName, Option<Origin>)> {
-    let Some(id) = params.message()? else { return Ok((params.topic.clone(), None)) };
-    Ok((id.topic_in_cluster(&params.topic)?, Some((id.position, id.index))))
+/// Returns the topic or partition in a gateway's cluster, and the selected messages there.
+fn in_cluster(Selection { topic, messages, .. }: &Selection) -> ApiResult<(TopicName, LetterSelection)> {
+    Ok(match messages {
+        Selected::All => (topic.clone(), LetterSelection::All),
+        Selected::Message(id) => {
+            (id.topic_in_cluster(topic)?, LetterSelection::Message((id.position, id.index)))
+        }
+        Selected::Listed(ids) => {
+            let listed = ids.iter().map(|id| (id.partition, (id.position, id.index)));
+            (topic.clone(), LetterSelection::Listed(listed.collect()))
+        }
+    })
 }

@@ -19,6 +19,15 @@ pub(crate) struct MessageId {
 }
 
 impl MessageId {
+    /// Returns whether it names this message, or its batch.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        let agree =
+            |own: Option<u32>, other: Option<u32>| own.zip(other).is_none_or(|(own, other)| own == other);
+        self.position == other.position
+            && agree(self.partition, other.partition)
+            && agree(self.index, other.index)
+    }
+
     /// Returns the topic or partition that the ID refers to, if `topic` has this number of partitions.
     pub(crate) fn topic_among(&self, topic: &TopicName, partitions: Option<u32>) -> ApiResult<TopicName> {
         match (partitions, self.partition) {

@@ -15,7 +15,7 @@ use super::{Acknowledger, not_quarantined};
 use crate::Gateway;
 use crate::cluster::side_producer::{EntryParts, chunk_of};
 use crate::delivery::dead_letter::parts_of;
-use crate::tools::backlog::{Backlog, Letter, Origin};
+use crate::tools::backlog::{Backlog, Letter, LetterSelection, Origin};
 
 /// Limit on the chunks that wait for the rest of their messages, in bytes.
 const MAX_CHUNK_BYTES: usize = 128 << 20;
@@ -32,7 +32,7 @@ pub struct Destination {
 }
 
 impl Gateway {
-    /// Publishes one quarantined message, or all, to a topic and removes them from the quarantine.
+    /// Publishes quarantined messages to a topic and removes them from the quarantine.
     ///
     /// # Errors
     /// As for [`drop_quarantined`](Self::drop_quarantined), and if the destination is unsuitable or refuses a
@@ -41,7 +41,7 @@ impl Gateway {
         &self,
         topic: &TopicName,
         subscription: &str,
-        message: Option<Origin>,
+        selection: &LetterSelection,
         destination: &Destination,
     ) -> Result<QuarantineChanged, ToolError> {
         destination.check(topic, &self.bindings)?;
@@ -54,15 +54,17 @@ impl Gateway {
                     let backlog = Backlog::open(self, topic, subscription).await?;
                     let target = Target::new(self, destination).await?;
                     let remember = |source| self.remember_dropped(subscription, source);
-                    release(backlog, message, target, acknowledger, remember).await?
+                    release(backlog, selection, target, acknowledger, remember).await?
                 }
                 None => self
                     .ensure_exists(topic, Some(subscription))
                     .await
                     .map(|()| QuarantineChanged::default())?,
             };
-            match message {
-                Some(message) if released.messages == 0 => Err(not_quarantined(topic, subscription, message)),
+            match selection {
+                LetterSelection::Message(message) if released.messages == 0 => {
+                    Err(not_quarantined(topic, subscription, *message))
+                }
                 _ => Ok(released),
             }
         }))
@@ -97,7 +99,7 @@ impl Destination {
 
 async fn release(
     mut backlog: Backlog<'_>,
-    message: Option<Origin>,
+    selection: &LetterSelection,
     mut target: Target<'_>,
     acknowledger: Acknowledger,
     on_dropped: impl Fn((TopicName, Origin)),
@@ -107,7 +109,7 @@ async fn release(
     // Reading continues after a failure, to find the other dead letters of the messages that have been sent.
     let read = loop {
         match backlog.next().await {
-            Ok(Some(letter)) if message.is_some_and(|message| !letter.has(message)) => {}
+            Ok(Some(letter)) if !letter.is_in(selection) => {}
             Ok(Some(letter)) if letter.is_damaged() => {
                 damaged.insert(letter.record.id);
             }

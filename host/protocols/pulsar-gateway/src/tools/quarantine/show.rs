@@ -10,10 +10,10 @@ use weir_wire::pulsar::entry::is_damaged;
 
 use super::not_quarantined;
 use super::release::Assembly;
-use crate::Gateway;
 use crate::cluster::side_producer::EntryParts;
 use crate::delivery::dead_letter::{original_of, parts_of};
 use crate::tools::backlog::{Backlog, Letter, Origin};
+use crate::{Gateway, LetterSelection};
 
 /// Maximum number of ids in an error message.
 const MAX_SUGGESTED_IDS: usize = 100;
@@ -73,7 +73,7 @@ impl Gateway {
 async fn find(backlog: &mut Backlog<'_>, message: Origin) -> Result<Option<Letter>, ToolError> {
     let (mut found, mut ids) = (None, BTreeMap::new());
     while let Some(letter) = backlog.next().await? {
-        if letter.is_first && letter.has(message) {
+        if letter.is_first && letter.is_in(&LetterSelection::Message(message)) {
             let is_exact = message.1.is_some() || letter.origin.1.is_none();
             ids.insert(letter.origin, letter.record.id.clone());
             found = Some(letter);
