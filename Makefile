@@ -17,6 +17,8 @@ SHARED_FEATURES := -p weir -p weir-features
 # Maven and javac run dozens of times for a few seconds, which is too short for the optimising compiler.
 export MAVEN_OPTS += -XX:TieredStopAtLevel=1
 JAVAC := javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC
+# Runs a script of tests/python, or a module of tests/benches.
+TEST_PYTHON := env PYTHONPATH=tests/python:tests/benches $(TARGET)/python/bin/python -B
 
 .DEFAULT_GOAL := help
 
@@ -82,7 +84,7 @@ full-embed: guests ## build and run the README's embedding example as an outside
 
 .PHONY: full-arm64
 full-arm64: guests python ## cross-compile for arm64, and run a component and a native library under QEMU
-	tests/arm64 $(TARGET) $(TARGET)/python/bin/python -B tests/python/emulated.py $(TARGET)/guests
+	tests/arm64 $(TARGET) $(TEST_PYTHON) tests/python/suites/emulated.py $(TARGET)/guests
 
 .PHONY: full-models
 full-models: guests ## run the subscription model tests with many new cases (CASES=400 [SEED=…])
@@ -90,25 +92,25 @@ full-models: guests ## run the subscription model tests with many new cases (CAS
 
 .PHONY: differential
 differential: guests pulsar-clients pulsar-broker build ## compare what consumers observe on weir and on Pulsar (ARGS="--only REGEX --seed N")
-	$(TARGET)/python/bin/python tests/python/gateway_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
+	$(TEST_PYTHON) tests/python/suites/gateway_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
 
 .PHONY: changes
 changes: guests python pulsar-broker build ## move between random states under traffic (ARGS="--only REGEX --seeds N --previous BINARY")
-	$(TARGET)/python/bin/python tests/python/gateway_changes.py --weir $(TARGET)/debug/weir $(ARGS)
+	$(TEST_PYTHON) tests/python/suites/gateway_changes.py --weir $(TARGET)/debug/weir $(ARGS)
 
 .PHONY: full-rocketmq
 full-rocketmq: guests python rocketmq-matrix build ## compare what consumers observe on weir and on RocketMQ (ARGS="--broker 4.9 --only REGEX")
-	$(TARGET)/python/bin/python tests/python/gateway_rocketmq_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
+	$(TEST_PYTHON) tests/python/suites/gateway_rocketmq_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
 
 .PHONY: full-faults
 full-faults: for-brokers rocketmq-matrix ## break the network, the servers and the disk under stock clients, and slow their peers; the disk's faults need root (ARGS="--only REGEX")
 	status=0; for part in clients network load rocketmq_load disk; do \
-		$(TARGET)/python/bin/python -B tests/python/faults_$$part.py --weir $(TARGET)/debug/weir $(ARGS) || status=1; \
+		$(TEST_PYTHON) tests/python/faults/faults_$$part.py --weir $(TARGET)/debug/weir $(ARGS) || status=1; \
 	done; exit $$status
 
 .PHONY: soak-rocketmq
 soak-rocketmq: python java rocketmq build ## only the RocketMQ part of `make soak`: filter all flights while gateways are killed
-	$(TARGET)/python/bin/python tests/python/gateway_rocketmq_flights.py --weir $(TARGET)/debug/weir $(ARGS)
+	$(TEST_PYTHON) tests/python/suites/gateway_rocketmq_flights.py --weir $(TARGET)/debug/weir $(ARGS)
 
 .PHONY: soak
 soak: soak-rocketmq
@@ -119,13 +121,13 @@ soak: guests python $(TARGET)/pulsar/java-4.1.1/.ready pulsar-broker build ## ki
 
 # Drivers are found by wildcards, so that a new one is linted. These are exempt, as are tests/go and
 # tests/pulsar/go/main.go.
-UNLINTED := $(patsubst %,tests/python/%.py,common consume flights metrics produce read sizes stock throughput) \
+UNLINTED := $(patsubst %,tests/python/drivers/%.py,common consume flights metrics produce read sizes stock throughput) \
 	tests/java/Client.java tests/pulsar/tools/Tool.java $(patsubst %,tests/pulsar/java/%.java,Admin Client Schemas) \
 	$(patsubst %,tests/pulsar/broker/%.java,ByProperties UrgentWest)
 linted = $(filter-out $(UNLINTED),$(wildcard $(1)))
 # The scripts whose first line names this interpreter.
 scripts = $(shell find .ci tests packaging -type f -exec awk '/^.!\/.*$(1)$$/ { print FILENAME } { nextfile }' {} +)
-LINTED_PYTHON = $(call linted,tests/python/*.py tests/python/*/*.py) $(call scripts,python3)
+LINTED_PYTHON = $(call linted,tests/python/*.py tests/python/*/*.py tests/python/*/*/*.py) $(call scripts,python3)
 # The class filters are compiled apart, against the last RocketMQ that has their interface.
 LINTED_JAVA := $(filter-out tests/java/filters/%,$(call linted,tests/java/*.java tests/java/*/*.java))
 LINTED_PULSAR_JAVA := $(call linted,tests/pulsar/broker/*.java)
@@ -321,7 +323,7 @@ helm: $(TOOLS)/bin/helm $(TOOLS)/kubernetes/.ready ## install Helm and Kubernete
 
 .PHONY: full-chart
 full-chart: $(addprefix $(TOOLS)/bin/,etcd helm kube-apiserver) python build ## install, retry, upgrade and roll back the chart on a Kubernetes API server
-	$(TARGET)/python/bin/python tests/python/chart_lifecycle.py $(TOOLS)/bin $(TARGET)/debug/weir
+	$(TEST_PYTHON) tests/python/suites/chart_lifecycle.py $(TOOLS)/bin $(TARGET)/debug/weir
 
 $(TOOLS)/kubernetes/.ready:
 	python3 -m venv $(@D)
@@ -442,7 +444,7 @@ run-pulsar: pulsar-4.2 ## run a real Pulsar on the ports 16650 and 18080 until C
 .PHONY: full-pulsar-versions
 full-pulsar-versions: $(PULSAR:%=pulsar-%) guests pulsar-clients build ## test the gateway with each Pulsar release at its defaults (PULSAR="3.0 4.0" ARGS="--only REGEX")
 	status=0; for line in $(PULSAR); do \
-		$(TARGET)/python/bin/python tests/python/gateway_versions.py $$line --weir $(TARGET)/debug/weir --full $(ARGS) || status=1; \
+		$(TEST_PYTHON) tests/python/suites/gateway_versions.py $$line --weir $(TARGET)/debug/weir --full $(ARGS) || status=1; \
 	done; exit $$status
 
 # --- files generated by tests -------------------------------------------------------------------------
@@ -504,11 +506,11 @@ go-orders:
 
 .PHONY: bench-replay
 bench-replay: guest-components python haproxy pulsar-broker go-orders $(if $(WEIR_BIN),,release) ## measure the gateway's own cost of a message (ARGS="--only REGEX --previous BINARY --pulsar" [WEIR_BIN=…])
-	PYTHONPATH=tests/python:tests/benches $(TARGET)/python/bin/python -B -m scale.message_cost --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
+	$(TEST_PYTHON) -m scale.message_cost --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
 
 .PHONY: bench-filters
 bench-filters: python $(if $(WEIR_BIN),,release) ## compare the cost of ordinary filters with that of simple ones (ARGS="--only REGEX --previous BINARY" [WEIR_BIN=…])
-	PYTHONPATH=tests/python:tests/benches $(TARGET)/python/bin/python -B -m scale.filter_cost --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
+	$(TEST_PYTHON) -m scale.filter_cost --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
 
 .PHONY: bench-gateway
 bench-gateway: release-guests python pulsar-broker pulsar-proxy go-orders $(if $(WEIR_BIN),,release) ## compare the gateway with Pulsar Proxy and a broker's entry filter
@@ -518,11 +520,11 @@ bench-gateway: release-guests python pulsar-broker pulsar-proxy go-orders $(if $
 
 .PHONY: bench-flights
 bench-flights: python pulsar-broker $(if $(WEIR_BIN),,release) ## only the last rows of bench-gateway: the cost of corrupt payloads ([WEIR_BIN=…])
-	$(TARGET)/python/bin/python tests/python/gateway_flights.py --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) --rounds 5 $(ARGS)
+	$(TEST_PYTHON) tests/python/suites/gateway_flights.py --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) --rounds 5 $(ARGS)
 
 .PHONY: bench-scale
 bench-scale: python pulsar-broker $(if $(WEIR_BIN),,release) ## measure the gateway at two sizes, ten times apart (ARGS="--only REGEX --size TOPICS" [WEIR_BIN=…])
-	PYTHONPATH=tests/python:tests/benches $(TARGET)/python/bin/python -B -m scale --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
+	$(TEST_PYTHON) -m scale --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
 
 # `lint-sdks` installs the type checker.
 .PHONY: lint-bench-scale

@@ -58,7 +58,7 @@ function start(program, args) {
   };
 }
 
-const python = (script, ...args) => start(setup.python, ["-B", `tests/python/${script}.py`, ...args]);
+const python = (script, ...args) => start(setup.python, ["-B", `tests/python/drivers/${script}.py`, ...args]);
 
 /** Starts `tests/java/Client.java` with the last RocketMQ client that sends its class filter. */
 export function rocketmq(command, ...args) {

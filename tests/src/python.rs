@@ -1,4 +1,4 @@
-//! Line-based driver scripts in `tests/python` for the stock Python client.
+//! The scripts of `tests/python`: suites, and line-based drivers of the stock Python clients.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -27,14 +27,23 @@ pub fn interpreter() -> PathBuf {
     path
 }
 
-/// Starts a script from `tests/python`.
+/// Returns the command that runs a script, whose path is relative to `tests/python`.
+#[must_use]
+pub fn command(script: &str) -> Command {
+    let root = crate::workspace().join("tests/python");
+    let mut command = Command::new(interpreter());
+    command.env("PYTHONPATH", &root).arg("-u").arg(root.join(script));
+    command
+}
+
+/// Starts a script from `tests/python/drivers`.
 ///
 /// # Panics
 /// Panics if it fails to start.
 #[must_use]
 pub fn start(script: &str, arguments: &[&str]) -> Script {
-    let mut command = Command::new(interpreter());
-    command.arg("-u").arg(crate::workspace().join("tests/python").join(script)).args(arguments);
+    let mut command = command(&format!("drivers/{script}"));
+    command.args(arguments);
     Script::spawn(script, command)
 }
 

@@ -1,6 +1,6 @@
 //! Unmodified Pulsar clients behind a common line protocol.
 //!
-//! Each client has a small driver program (`tests/pulsar`, `tests/python/stock.py`), so a test is written
+//! Each client has a small driver program (`tests/pulsar`, `tests/python/drivers/stock.py`), so a test is written
 //! once and runs with every client.
 //!
 //! A command is a verb followed by tab-separated `name=value` fields. A field whose name starts with a dot is
@@ -90,11 +90,7 @@ impl Client {
     pub fn start_as(self, service_url: &str, login: &Login) -> Session {
         let mut command = match self {
             Self::Java(version) => java(&format!("java-{version}"), "Client"),
-            Self::Python => {
-                let mut command = Command::new(python::interpreter());
-                command.arg("-u").arg(crate::workspace().join("tests/python/stock.py"));
-                command
-            }
+            Self::Python => python::command("drivers/stock.py"),
             Self::Go => Command::new(built("go-newest")),
             Self::Rust => {
                 let driver = crate::target().join("pulsar/rust");

@@ -148,7 +148,7 @@ def cpu_runs(
 
 def added_latency(gateway: str, direct: str) -> float:
     def median(address: str) -> float:
-        script = servers.WORKSPACE / "tests/python/gateway_bench.py"
+        script = servers.WORKSPACE / "tests/python/drivers/gateway_bench.py"
         arguments = ["latency", f"pulsar://{address}", uuid.uuid4().hex, str(LATENCY_MESSAGES)]
         return float(
             json.loads(subprocess.check_output([sys.executable, "-B", script, *arguments]))["seconds"]

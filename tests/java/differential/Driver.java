@@ -18,7 +18,7 @@ import org.apache.rocketmq.common.message.MessageDecoder;
 import org.apache.rocketmq.common.message.MessageExt;
 
 /**
- * Runs many stock producers and consumers for tests/python/rocketmq_cases, and ends with its input.
+ * Runs many stock producers and consumers for tests/python/suites/rocketmq_cases, and ends with its input.
  *
  * <p>Each input line is a JSON command with a {@code tag}, which its reply repeats. Commands run concurrently. A line
  * with {@code consumer} reports a delivery. The driver is compiled against the newest client, and runs with all of them.

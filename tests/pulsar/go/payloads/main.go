@@ -1,5 +1,5 @@
-// Command payloads runs the stock Go client's rows of the payload test. tests/python/payload_filters.py describes the
-// output.
+// Command payloads runs the stock Go client's rows of the payload test. tests/python/suites/payload_filters.py
+// describes the output.
 //
 // Usage: payloads URL TOPIC-PREFIX DIRECTORY [ROW...], where the directory has the descriptor sets and sample orders.
 package main

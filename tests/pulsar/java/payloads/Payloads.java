@@ -13,7 +13,7 @@ import java.util.stream.Stream;
 import org.apache.pulsar.client.api.PulsarClient;
 
 /**
- * The stock Java client's rows of the payload test. `tests/python/payload_filters.py` describes the output.
+ * The stock Java client's rows of the payload test. `tests/python/suites/payload_filters.py` describes the output.
  *
  * <p>Usage: Payloads URL TOPIC-PREFIX DIRECTORY [ROW...], where the directory has the sample orders.
  */

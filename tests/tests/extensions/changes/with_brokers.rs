@@ -1,4 +1,5 @@
-//! Every message is evaluated by a state that someone chose. `tests/python/changes` has the model and the scenarios.
+//! Every message is evaluated by a state that someone chose.
+//! `tests/python/suites/changes` has the model and the scenarios.
 
 use weir_tests::pulsar_cluster::PulsarCluster;
 

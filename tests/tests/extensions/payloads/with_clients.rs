@@ -1,14 +1,12 @@
 //! Filters agree with what a stock consumer decodes, for each schema type of the Java, Go and Python clients.
 //!
-//! `tests/python/payload_filters.py` runs the clients' tables, and prints every disagreement.
+//! `tests/python/suites/payload_filters.py` runs the clients' tables, and prints every disagreement.
 //! `payload_redaction.py` does the same for redacted messages.
-
-use std::process::Command;
 
 use serde_json::json;
 use weir_tests::security::setting;
 use weir_tests::weir::Home;
-use weir_tests::{python, require, target, workspace};
+use weir_tests::{python, require, target};
 
 /// Runs all rows against a weir with these settings, in a namespace that allows backward-compatible schemas.
 pub(crate) fn check(home: Home, namespace: &str) {
@@ -39,8 +37,7 @@ pub(crate) fn check(home: Home, namespace: &str) {
     let weir = home.set("broker.withhold-initial-backoff=20ms").set("broker.quarantine-after=2").start();
 
     for (script, option) in [("payload_redaction.py", None), ("payload_filters.py", Some("--target"))] {
-        let mut command = Command::new(python::interpreter());
-        command.arg(workspace().join("tests/python").join(script));
+        let mut command = python::command(&format!("suites/{script}"));
         command.arg(weir.service_url()).arg(format!("http://{}", weir.admin)).arg(namespace);
         let output = command.args(option).arg(target()).output().unwrap();
         let printed = [output.stderr, output.stdout].concat();

@@ -1,10 +1,9 @@
 //! A native filter that is built outside the checkout, needs a sibling library and asks a service.
-//! `tests/python/native_libraries.py` has the scenarios for Pulsar.
+//! `tests/python/suites/native_libraries.py` has the scenarios for Pulsar.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
@@ -35,8 +34,8 @@ static PROJECT: LazyLock<Project> = LazyLock::new(|| {
 fn pulsar_clients_get_the_right_messages_through_outages_crashes_and_changed_files() {
     let addresses =
         PulsarCluster::shared().brokers.map(|broker| format!("{} {}", broker.pulsar, broker.admin));
-    let mut command = Command::new(python::interpreter());
-    command.arg(workspace().join("tests/python/native_libraries.py")).arg("--weir").arg(binary());
+    let mut command = python::command("suites/native_libraries.py");
+    command.arg("--weir").arg(binary());
     command.args(["--cluster", &addresses.join(" "), "--library", &PROJECT.artifact("so")]);
     command
         .arg("--sibling")

@@ -30,7 +30,7 @@ fn shell(directory: &Path, script: &str) -> String {
 /// Starts weir in `directory` and filters for the stock Python client. Returns the form of the filter.
 #[track_caller]
 fn main_job(python: &Path, directory: &Path, arguments: &[&str]) -> Value {
-    let script = workspace().join("tests/python/packaged.py");
+    let script = workspace().join("tests/python/suites/packaged.py");
     let printed = run(isolated(python).arg(script).args(arguments).current_dir(directory));
     serde_json::from_str(printed.lines().last().unwrap()).unwrap()
 }

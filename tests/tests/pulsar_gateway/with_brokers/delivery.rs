@@ -1,10 +1,8 @@
-//! The differential test, the flights job and the sample on Pulsar 4.0: scripts in `tests/python` that start weir.
-
-use std::process::Command;
+//! The differential test, the flights job and the sample on Pulsar 4.0: scripts in `tests/python/suites`.
 
 use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::weir::binary;
-use weir_tests::{python, require, target, workspace};
+use weir_tests::{python, require, target};
 
 fn run(script: &str, arguments: &[&str]) {
     let cluster = PulsarCluster::shared();
@@ -13,9 +11,8 @@ fn run(script: &str, arguments: &[&str]) {
 }
 
 fn run_alone(script: &str, arguments: &[&str]) {
-    let mut command = Command::new(python::interpreter());
-    command.arg(workspace().join("tests/python").join(script)).args(arguments);
-    command.arg("--weir").arg(binary()).arg("--target").arg(target());
+    let mut command = python::command(&format!("suites/{script}"));
+    command.args(arguments).arg("--weir").arg(binary()).arg("--target").arg(target());
     let output = command.output().unwrap();
     let printed = [output.stderr, output.stdout].concat();
     assert!(output.status.success(), "{script}: {}\n{}", output.status, String::from_utf8_lossy(&printed));

@@ -1,6 +1,6 @@
 //! Every command of Pulsar's protocol: whether it can deliver messages or list topics, and what the gateway does with it.
 //!
-//! `tests/python/gateway_version_cases.py` compares the table with `BaseCommand.Type` of the newest Pulsar.
+//! `tests/python/suites/gateway_version_cases.py` compares the table with `BaseCommand.Type` of the newest Pulsar.
 
 use Handling::{Decode, Relay, Screen};
 use Reach::{Messages, Neither, Topics};

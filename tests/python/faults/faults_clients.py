@@ -18,9 +18,9 @@ import time
 import traceback
 
 import servers
-from differential.clients import ClientError, Driver
 from faulty_network import Network
 from servers import StepError, until
+from suites.differential.clients import ClientError, Driver
 
 LIBRARIES = ("go", "rust")
 CONTROL = "pulsar"

@@ -27,10 +27,15 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 from faulty_network import Network
-from rocketmq_cases import processes
-from rocketmq_cases.consumers import id_of
-from rocketmq_cases.remoting import CLIENT_VERSION, PULL_HAS_SUBSCRIPTION, Broker, Code
 from servers import TIMEOUT_SECONDS, StepError, until
+from suites.rocketmq_cases import processes
+from suites.rocketmq_cases.consumers import id_of
+from suites.rocketmq_cases.remoting import (
+    CLIENT_VERSION,
+    PULL_HAS_SUBSCRIPTION,
+    Broker,
+    Code,
+)
 
 # It fails on a message without that property.
 FILTERS = [{"class": "weir.Cel", "config": {"expression": "properties.keep == 'yes'"}}]

@@ -43,7 +43,7 @@ def drivers(target):
     return {
         "java": [*java, "-cp", class_path, "Payloads"],
         "go": [built / "go"],
-        "python": [sys.executable, pathlib.Path(__file__).with_name("payload_driver.py")],
+        "python": [sys.executable, servers.WORKSPACE / "tests/python/drivers/payload_driver.py"],
     }
 
 

@@ -20,9 +20,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pulsar
 import servers
-from differential.clients import Driver
 from faulty_network import Network
 from servers import TIMEOUT_SECONDS, StepError, until
+from suites.differential.clients import Driver
 
 MIB = 1 << 20
 BASE_BYTES, BUDGET_BYTES = 80 * MIB, 64 * MIB

@@ -19,12 +19,12 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 import servers
-from differential import clients
 from faulty_network import Network
-from rocketmq_cases import processes
-from rocketmq_cases.consumers import id_of
-from rocketmq_cases.remoting import Broker, Code, Remoting
 from servers import StepError, until
+from suites.differential import clients
+from suites.rocketmq_cases import processes
+from suites.rocketmq_cases.consumers import id_of
+from suites.rocketmq_cases.remoting import Broker, Code, Remoting
 
 # Longer than any client, broker or weir waits for an answer.
 BLACK_HOLE_SECONDS = 75

@@ -14,7 +14,7 @@ import time
 
 import pulsar
 from common import client, say
-from differential.clients import JAVA_4_1, Driver
+from suites.differential.clients import JAVA_4_1, Driver
 
 TYPES = {
     "exclusive": pulsar.ConsumerType.Exclusive,

@@ -17,7 +17,7 @@ import urllib.request
 
 from servers import free_address, until
 
-CHART = pathlib.Path(__file__).resolve().parents[2] / "conf/helm/weir"
+CHART = pathlib.Path(__file__).resolve().parents[3] / "conf/helm/weir"
 TOOLS, WEIR = (pathlib.Path(argument).resolve() for argument in sys.argv[1:])
 TOKEN = "token-of-the-test"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"

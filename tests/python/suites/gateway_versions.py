@@ -6,6 +6,7 @@ The broker has its default settings. The profile `features` also turns on what s
 import argparse
 import contextlib
 import os
+import pathlib
 import re
 import subprocess
 import sys
@@ -75,7 +76,7 @@ def check(arguments, profile):
         with Fixture(arguments) as fixture, ThreadPoolExecutor(4) as threads:
             results = list(threads.map(lambda case: perform(fixture, case), cases))
         if re.search(arguments.only, "differential"):
-            command = [sys.executable, servers.WORKSPACE / "tests/python/gateway_differential.py", "--gateway-only"]
+            command = [sys.executable, pathlib.Path(__file__).with_name("gateway_differential.py"), "--gateway-only"]
             command += ["--weir", arguments.weir, "--target", arguments.target, "--cluster", arguments.cluster]
             command += DIFFERENTIAL[profile] if arguments.full else ["--only", SAMPLE]
             # Directly on 2.10, too, some of Java's retries do not arrive.

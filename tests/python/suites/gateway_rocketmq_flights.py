@@ -15,7 +15,7 @@ import random
 import subprocess
 import zlib
 
-from flights import delay, flights
+from drivers.flights import delay, flights
 from rocketmq_cases import processes
 from rocketmq_cases.consumers import id_of
 from rocketmq_cases.processes import NEWEST_BROKER, NEWEST_CLIENT, Cluster, Weir

@@ -55,7 +55,7 @@ class Driver:
     def __init__(self, library, target, url):
         built = target / "pulsar" / library
         java = [*JVM, "-Xmx512m", "-Dslf4j.internal.verbosity=ERROR"]
-        others = {"python": [sys.executable, WORKSPACE / "tests/python/stock.py"], "rust": [built]}
+        others = {"python": [sys.executable, WORKSPACE / "tests/python/drivers/stock.py"], "rust": [built]}
         others |= {"go": [built.with_name("go-newest")], "go-older": [built]}
         command = others.get(library, [*java, "-cp", f"{built}/classes:{built}/*", "Client"])
         self.process = subprocess.Popen([*command, url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)

@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pulsar
 import servers
-from flights import flights
+from drivers.flights import flights
 
 EXPRESSION = 'payload.tailnum in table("planes") && int(table("planes")[payload.tailnum].seats) >= 150'
 JOIN = "SELECT row FROM flights JOIN planes USING (tailnum) WHERE CAST(seats AS INTEGER) >= 150 AND planes.rowid % 4 != ?"

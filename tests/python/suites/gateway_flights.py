@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pulsar
 import servers
-from flights import delay, flights
+from drivers.flights import delay, flights
 
 EXPRESSION = "payload.dep_delay != null && payload.dep_delay > 60"
 TARGET_RATIO = 0.8
