@@ -17,12 +17,12 @@ import threading
 import time
 import urllib.parse
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import pulsar
 
 WORKSPACE = pathlib.Path(__file__).resolve().parents[2]
 TARGET = pathlib.Path(os.getenv("CARGO_TARGET_DIR", str(WORKSPACE / "target")))
-CODE_CACHE = TARGET.absolute() / "compiled"
 # The time that any one step may take. It allows for a busy machine.
 TIMEOUT_SECONDS = int(os.getenv("WEIR_TESTS_TIMEOUT", "150"))
 # Below the ephemeral range, so that no outgoing connection takes the port of a restarting server.
@@ -30,6 +30,8 @@ PORTS = itertools.count(random.randrange(10_000, 19_000))
 # By default, a JVM prints its own warnings to standard output, where they would be taken for a driver's replies.
 JVM = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-Xlog:all=warning:stderr"]
 JVM += ["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]
+# A child is killed when the thread that started it ends. This thread lasts as long as the test.
+PARENT = ThreadPoolExecutor(1)
 
 
 class StepError(Exception):
@@ -139,70 +141,71 @@ class Cluster(Server):
         ]
 
 
-def with_state(settings, directory):
-    """Returns a gateway's settings, with a state of its own unless they name one."""
-    has_state = any(one.startswith("gateway.state=") for one in settings)
-    return list(settings) if has_state else [*settings, f"gateway.state={directory}"]
+def spawn(command, home, **streams):
+    """Starts a process that never outlives the test. By default, its output is appended to `home/log`."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("WEIR_")}
+    # See tests/src/weir/home.rs.
+    environment |= {"LONG_DEFAULT_DEADLINE": "1", "SHARED_CODE_CACHE": str(TARGET.absolute() / "compiled")}
+    with (home / "log").open("ab") as log:
+        options = {"cwd": home, "env": environment, "stdout": log, "stderr": log, **streams}
+        return PARENT.submit(subprocess.Popen, ["setpriv", "--pdeathsig", "KILL", *command], **options).result()
 
 
-def create_state(binary, settings):
-    """Runs `weir gateway init` if the settings name a shared state."""
-    if store := [f"--set={setting}" for setting in settings if re.match("gateway.state=.", setting)]:
-        subprocess.run([binary, "gateway", "init", *store], check=True, stdout=subprocess.DEVNULL)
+def check_running(process, home):
+    if process.poll() is not None:
+        raise RuntimeError(f"the process in {home} exited:\n{(home / 'log').read_text()}")
+    return True
 
 
 class Weir(Server):
-    """A weir process that keeps its addresses and data across restarts."""
+    """A weir process that keeps its addresses and data across restarts.
 
-    def __init__(self, binary, settings, plugins=()):
-        super().__init__(free_address(), free_address())
-        self.home = tempfile.TemporaryDirectory(prefix="weir-")
-        self.log = pathlib.Path(self.home.name, "log")
-        self.config = self.log.with_name("weir.toml")
+    A gateway gets a state of its own unless the settings name one. `listeners` has the keys of `[listen]`.
+    """
+
+    def __init__(self, binary, settings, plugins=(), home=None, listeners=None):
+        listeners = listeners or {"pulsar": free_address(), "admin": free_address()}
+        listeners = {f"rocketmq-{key}": "127.0.0.1:0" for key in ("name-server", "broker", "filter-server")} | listeners
+        super().__init__(listeners["pulsar"], listeners["admin"])
+        self.cleanup = contextlib.ExitStack()
+        self.home = home or pathlib.Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="weir-")))
+        self.log, self.config, self.own_state = self.home / "log", self.home / "weir.toml", self.home / "gateway-state"
         self.config.touch()
-        self.log.with_name("plugins").mkdir()
+        (self.home / "plugins").mkdir()
         for plugin in plugins:
-            shutil.copy(plugin, self.log.with_name("plugins"))
-        if any(one.startswith("gateway.pulsar-service-url=") for one in settings):
-            settings = with_state(settings, self.log.with_name("gateway-state"))
-        self.settings = [f"listen.pulsar={self.address}", f"listen.admin={self.admin}", *settings]
-        self.settings += [f"listen.rocketmq-{name}=127.0.0.1:0" for name in ("name-server", "broker", "filter-server")]
-        create_state(binary, settings)
+            shutil.copy(plugin, self.home / "plugins")
+        self.settings = [*(f"listen.{key}={address}" for key, address in listeners.items()), *settings]
+        keys = {setting.partition("=")[0] for setting in settings}
+        if keys & {"gateway.pulsar-service-url", "gateway.rocketmq-name-servers"} and "gateway.state" not in keys:
+            self.settings.append(f"gateway.state={self.own_state}")
+        self.create_state(binary)
         self.start(binary)
+
+    def create_state(self, binary):
+        """Runs `weir gateway init` if the settings name a shared state."""
+        if store := [f"--set={setting}" for setting in self.settings if re.match("gateway.state=.", setting)]:
+            subprocess.run([binary, "gateway", "init", *store], check=True, stdout=subprocess.DEVNULL)
 
     def start(self, binary):
         self.spawn(binary)
         until("weir to be ready", self.is_ready)
 
     def spawn(self, binary):
-        """Starts the process. It is killed when the calling thread ends, so it never outlives the test."""
         self.binary = os.path.abspath(binary)
-        command = [
-            "setpriv",
-            "--pdeathsig",
-            "KILL",
-            self.binary,
-            "serve",
-            "--config=weir.toml",
-            "--data=data",
-            "--plugins=plugins",
-        ]
-        command += [f"--set={setting}" for setting in self.settings]
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("WEIR_")}
-        # See tests/src/weir/home.rs.
-        environment["LONG_DEFAULT_DEADLINE"] = "1"
-        environment["SHARED_CODE_CACHE"] = str(CODE_CACHE)
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(command, cwd=self.home.name, env=environment, stdout=log, stderr=log)
+        command = [self.binary, "serve", "--config=weir.toml", "--data=data", "--plugins=plugins"]
+        self.process = spawn([*command, *(f"--set={setting}" for setting in self.settings)], self.home)
 
     def is_ready(self):
-        if self.process.poll() is not None:
-            raise RuntimeError(f"weir exited:\n{self.log.read_text()}")
+        check_running(self.process, self.home)
         self.call("GET", "/weir/v1/ready")
         return True
 
     def stop(self, signal):
         self.process.send_signal(signal)
+        self.process.wait()
+
+    def kill(self):
+        self.process.kill()
         self.process.wait()
 
     def bind(self, expression, *classes, **scope):
@@ -211,9 +214,8 @@ class Weir(Server):
 
     def close(self):
         self.client.shutdown()
-        self.process.kill()
-        self.process.wait()
-        self.home.cleanup()
+        self.kill()
+        self.cleanup.close()
 
 
 class Relay:

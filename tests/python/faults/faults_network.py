@@ -151,7 +151,7 @@ class RocketmqStage(contextlib.ExitStack):
         self.consumers = {}
 
     def start(self):
-        self.weir = processes.Weir(self.shared.lab, self.name, [self.name_server], ["rocketmq.upload=true"])
+        self.weir = processes.RocketMqWeir(self.shared.lab, self.name, [self.name_server], ["rocketmq.upload=true"])
         self.callback(self.weir.kill)
         # The broker then registers again, with its filter servers.
         self.broker.create_topic(self.name, 1)
@@ -168,7 +168,7 @@ class RocketmqStage(contextlib.ExitStack):
         if route != DIRECT and selector["type"] == "TAG":
             filters = [{"class": "weir.Cel", "config": {"expression": EXPRESSION}}]
             binding = {"group": f"{self.name}@{group}", "all-consumers": True, "filters": filters}
-            self.weir.call("PUT", "bindings", binding)
+            self.weir.call("PUT", "/weir/v1/bindings", binding)
         fields = {"name": group, "group": group, "instance": group, "kind": "push", "topic": self.name}
         fields |= {"name_server": name_server, "is_patient": False, **selector}
         until("the consumer to start", lambda: driver.request("start", **fields) is None)
@@ -194,10 +194,10 @@ class RocketmqStage(contextlib.ExitStack):
             broker.call(Code.MAX_OFFSET, topic=self.name, queueId=0, bname=broker.name)
 
     def is_ready(self):
-        return self.weir.call("GET", "ready")
+        return self.weir.is_ready()
 
     def log(self):
-        return (self.weir.home / "log").read_text()
+        return self.weir.log.read_text()
 
 
 class Traffic:

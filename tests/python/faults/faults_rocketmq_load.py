@@ -77,7 +77,7 @@ def publish(broker, topic, queue, keeps, size=1, first=0):
 
 
 def bind(weir, topic, group):
-    weir.call("PUT", "bindings", {"group": f"{topic}@{group}", "all-consumers": True, "filters": FILTERS})
+    weir.call("PUT", "/weir/v1/bindings", {"group": f"{topic}@{group}", "all-consumers": True, "filters": FILTERS})
 
 
 def check_memory(weir, rule_mib):
@@ -141,7 +141,7 @@ class SlowConsumer:
 
 def slow_consumers(lab, cluster, name, kind, is_embedded=False):
     name_servers = [] if is_embedded else [cluster().name_server.address]
-    weir = processes.Weir(lab, name, name_servers, ["rocketmq.upload=true"])
+    weir = processes.RocketMqWeir(lab, name, name_servers, ["rocketmq.upload=true"])
     with contextlib.ExitStack() as stack:
         stack.callback(weir.kill)
         broker = weir.broker if is_embedded else cluster().brokers[0]
@@ -279,7 +279,7 @@ def slow_broker(lab, cluster, name, fault, failing, consumers=tuple(CONSUMERS), 
     broker.create_topic(name, 1)
     publish(broker, name, 0, ["yes", *[None] * failing, "no", "yes"])
     failed, accepted = list(range(1, failing + 1)), [0, failing + 2]
-    weir = processes.Weir(lab, name, [f"127.0.0.1:{base}"], ["broker.quarantine-after=2"])
+    weir = processes.RocketMqWeir(lab, name, [f"127.0.0.1:{base}"], ["broker.quarantine-after=2"])
     with contextlib.ExitStack() as stack:
         stack.callback(weir.kill)
         start = time.monotonic()

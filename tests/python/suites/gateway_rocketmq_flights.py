@@ -18,7 +18,7 @@ import zlib
 from drivers.flights import delay, flights
 from rocketmq_cases import processes
 from rocketmq_cases.consumers import id_of
-from rocketmq_cases.processes import NEWEST_BROKER, NEWEST_CLIENT, Cluster, Weir
+from rocketmq_cases.processes import NEWEST_BROKER, NEWEST_CLIENT, Cluster, RocketMqWeir
 from rocketmq_cases.scenarios import FEW_ATTEMPTS
 from servers import WORKSPACE, StepError, until
 
@@ -84,7 +84,7 @@ def start_instances(lab, cluster):
     compiler = lab.arguments.target.absolute() / "tools/projects/java"
     subprocess.run([lab.arguments.weir, "java", "install", compiler], check=True)
     settings = [f"gateway.state={lab.directory('state')}", f"rocketmq.java-compiler={compiler}", *FEW_ATTEMPTS]
-    return [Weir(lab, f"gateway-{index}", [cluster.name_server.address], settings) for index in range(2)]
+    return [RocketMqWeir(lab, f"gateway-{index}", [cluster.name_server.address], settings) for index in range(2)]
 
 
 def main(lab):
@@ -113,7 +113,7 @@ def main(lab):
         instance.kill()
         print(f"killed {instance.home.name} with {len(topic.late - contents(received()))} late flights under way")
         topic.publish(portion)
-        instance.start()
+        instance.start(instance.binary)
         drain("the late flights", lambda: len(topic.late - contents(received())))
     drain("the dead letters", lambda: len(topic.corrupted - contents(lab.dead_letters(cluster.brokers, GROUP))))
     drain("a lag of zero", lambda: topic.lag() + sum(it.lag(GROUP, f"%RETRY%{GROUP}") for it in cluster.brokers))

@@ -93,7 +93,7 @@ def measure(bench: Bench, rows: int) -> Figures:
         memory = gateway.call("GET", "/weir/v1/tables/customers")["memory"]
         for version in range(REPLACEMENTS):
             put(bench, gateway, file, 1000, version)
-        kept = len(list(pathlib.Path(gateway.home.name, "data/extensions/table-contents").iterdir()))
+        kept = len(list((gateway.home / "data/extensions/table-contents").iterdir()))
     return {
         "MiB of the file": size / MIB,
         "seconds for weir table put": seconds,

@@ -7,7 +7,7 @@ import shutil
 import signal
 import subprocess
 
-from servers import TIMEOUT_SECONDS, WORKSPACE, free_address, until
+from servers import TIMEOUT_SECONDS, WORKSPACE, free_address, spawn, until
 
 from .site import RIGHT_ROWS, TABLE, WRONG_ROWS, Site
 
@@ -92,9 +92,9 @@ def bad_image(site, reader, weir):
     weir.call("PUT", "/weir/v1/bindings", {"topic": f"{site.namespace}/other", "filters": [installed]})
     write_config(site, site.home / "restored")
     assert f"needs the class {installed}" in reader.follow(weir)
-    command = ["setpriv", "--pdeathsig", "KILL", site.binary, "serve", "--config=weir.toml"]
+    command = [site.binary, "serve", "--config=weir.toml"]
     command += ["--set=listen.admin=127.0.0.1:0", "--set=listen.pulsar=127.0.0.1:0"]
-    with subprocess.Popen(command, cwd=site.home, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as pod:
+    with spawn(command, site.home) as pod:
         try:
             until("its report", lambda: "lacks the class" in str(weir.call("GET", "/weir/v1/gateway")))
             assert f"lacks the class {installed}" in reader.follow(weir)

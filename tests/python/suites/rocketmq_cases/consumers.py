@@ -78,7 +78,7 @@ class Consumer:
     def bind(self, binding):
         if binding and self.case.route != "direct":
             scope = {"group": f"{self.topic.name}@{self.group}", "all-consumers": binding is not CONTRARY}
-            self.server.call("PUT", "bindings", {**scope, "filters": [binding]})
+            self.server.call("PUT", "/weir/v1/bindings", {**scope, "filters": [binding]})
 
     def start(self):
         fields = {"kind": self.case.kind, "topic": self.topic.name, "group": self.group, "brokers": BROKERS}

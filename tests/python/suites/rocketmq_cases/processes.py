@@ -3,7 +3,6 @@
 import base64
 import collections
 import contextlib
-import http.client
 import itertools
 import json
 import os
@@ -17,18 +16,9 @@ import tempfile
 import threading
 import time
 import traceback
-from concurrent.futures import ThreadPoolExecutor
 
-from servers import (
-    CODE_CACHE,
-    JVM,
-    TIMEOUT_SECONDS,
-    WORKSPACE,
-    StepError,
-    create_state,
-    until,
-    with_state,
-)
+import servers
+from servers import JVM, TIMEOUT_SECONDS, WORKSPACE, StepError, check_running, until
 
 from .remoting import Broker, Remoting
 
@@ -60,8 +50,6 @@ class Lab:
     def __init__(self, arguments):
         self.arguments, self.home = arguments, pathlib.Path(tempfile.mkdtemp(prefix="weir-rocketmq-"))
         self.processes, self.claims, self.drivers, self.lock = [], [], {}, threading.Lock()
-        # A child is killed when the thread that started it ends.
-        self.parent = ThreadPoolExecutor(1)
 
     def require(self, path, target):
         path = self.arguments.target.absolute() / path
@@ -74,13 +62,7 @@ class Lab:
         return self.home / name
 
     def spawn(self, command, home, **streams):
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("WEIR_")}
-        environment["SHARED_CODE_CACHE"] = str(CODE_CACHE)
-        with (home / "log").open("ab") as log:
-            options = {"cwd": home, "env": environment, "stdout": log, "stderr": log, **streams}
-            process = self.parent.submit(
-                subprocess.Popen, ["setpriv", "--pdeathsig", "KILL", *command], **options
-            ).result()
+        process = servers.spawn(command, home, **streams)
         self.processes.append(process)
         return process
 
@@ -128,12 +110,6 @@ def run(parser, main):
         print(f"the logs are in {lab.home}")
     # After an error, threads may still be waiting.
     os._exit(0 if is_passed else 1)
-
-
-def check_running(process, home):
-    if process.poll() is not None:
-        raise RuntimeError(f"the process in {home} exited:\n{(home / 'log').read_text()[-2000:]}")
-    return True
 
 
 class Cluster:
@@ -195,50 +171,31 @@ class Cluster:
             process.kill()
 
 
-class Weir:
-    """A gateway to these name servers or, without any, the embedded broker. It keeps its ports across restarts."""
+class RocketMqWeir(servers.Weir):
+    """A gateway to these name servers or, without any, the embedded broker, with the lab's ports and directory."""
 
     def __init__(self, lab, name, name_servers, settings, plugins=(), binary=None):
-        self.lab, self.home, base = lab, lab.directory(name), lab.claim_ports()
-        self.admin, self.name_server, self.broker = base, Remoting(base + 1), Broker("weir", base + 5)
-        ports = {"admin": base, "pulsar": base + 2, "rocketmq-name-server": base + 1}
-        ports |= {"rocketmq-broker": base + 5, "rocketmq-filter-server": base + 8}
-        self.filter_server_port = ports["rocketmq-filter-server"]
-        self.settings = [f"listen.{key}=127.0.0.1:{port}" for key, port in ports.items()]
-        self.state = self.home / "gateway-state"
-        settings = with_state(settings, self.state) if name_servers else settings
-        self.settings += [f"gateway.rocketmq-name-servers={json.dumps(name_servers)}", *settings]
-        (self.home / "plugins").mkdir()
-        for plugin in plugins:
-            shutil.copy(lab.require(f"guests/{plugin}", "guests"), self.home / "plugins")
-        create_state(binary or lab.arguments.weir, settings)
-        if self.state.exists():
-            self.skip_first_wait()
-        self.start(binary)
+        self.lab, base = lab, lab.claim_ports()
+        self.name_server, self.broker, self.filter_server_port = Remoting(base + 1), Broker("weir", base + 5), base + 8
+        ports = {"admin": base, "pulsar": base + 2, "rocketmq-name-server": self.name_server.port}
+        ports |= {"rocketmq-broker": self.broker.port, "rocketmq-filter-server": self.filter_server_port}
+        listeners = {key: f"127.0.0.1:{port}" for key, port in ports.items()}
+        gateway = [f"gateway.rocketmq-name-servers={json.dumps(name_servers)}"] if name_servers else []
+        plugins = [lab.require(f"guests/{plugin}", "guests") for plugin in plugins]
+        super().__init__(binary or lab.arguments.weir, [*gateway, *settings], plugins, lab.directory(name), listeners)
 
-    def skip_first_wait(self):
-        """Records that no client has outdated routes, which spares a new gateway a minute."""
-        records, deployment = self.state / "rocketmq", 1 << 30 | self.admin
-        records.mkdir(parents=True)
-        (records / "deployment").write_text(str(deployment))
-        (records / f"routes-{deployment}-{self.filter_server_port}").write_text("true")
+    def create_state(self, binary):
+        """Also records that no client has outdated routes, which spares a new gateway a minute."""
+        super().create_state(binary)
+        if self.own_state.exists():
+            records, deployment = self.own_state / "rocketmq", 1 << 30 | self.name_server.port
+            records.mkdir(parents=True)
+            (records / "deployment").write_text(str(deployment))
+            (records / f"routes-{deployment}-{self.filter_server_port}").write_text("true")
 
-    def start(self, binary=None):
-        command = [binary or self.lab.arguments.weir, "serve", "--data=data", "--plugins=plugins"]
-        self.process = self.lab.spawn([*command, *(f"--set={setting}" for setting in self.settings)], self.home)
-        until("weir to be ready", lambda: check_running(self.process, self.home) and self.call("GET", "ready"))
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-    def call(self, method, path, body=None):
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.admin, timeout=TIMEOUT_SECONDS)) as link:
-            link.request(method, f"/weir/v1/{path}", body and json.dumps(body), {"Content-Type": "application/json"})
-            response = link.getresponse()
-            if response.status >= 300:
-                raise StepError(f"{method} {path}: {response.status} {response.read()[:300]}")
-            return response.read().decode()
+    def spawn(self, binary):
+        super().spawn(binary)
+        self.lab.processes.append(self.process)
 
 
 class Driver:

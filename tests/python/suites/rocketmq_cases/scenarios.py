@@ -302,7 +302,7 @@ def replica_without_master(stage):
     master, gateway = stage.cluster.brokers[0], stage.servers["gateway"]
     stage.cluster.stop(master)
     stage.start()
-    until("the reason", lambda: "a replica stores no messages" in gateway.call("GET", "overview"))
+    until("the reason", lambda: "a replica stores no messages" in str(gateway.call("GET", "/weir/v1/overview")))
     stage.cluster.start(master)
 
 

@@ -12,7 +12,7 @@ from servers import TIMEOUT_SECONDS, StepError, until
 from .comparison import difference
 from .consumers import CLIENTS, Consumer
 from .messages import LONG_DEADLINES, MENDED, PLUGINS, Fate
-from .processes import NEWEST_CLIENT, Freezer, Weir
+from .processes import NEWEST_CLIENT, Freezer, RocketMqWeir
 from .remoting import Broker, Code
 
 # The broker and the queue of each lane in the real cluster.
@@ -55,7 +55,7 @@ class Stage:
 
     def start_weir(self, role, name_servers, *settings):
         settings, binary = [*LONG_DEADLINES, *self.scenario.settings, *settings], self.lab.arguments.previous
-        self.servers[role] = Weir(self.lab, f"{self.name}/{role}", name_servers, settings, PLUGINS, binary)
+        self.servers[role] = RocketMqWeir(self.lab, f"{self.name}/{role}", name_servers, settings, PLUGINS, binary)
         return self.servers[role]
 
     def perform(self):
@@ -209,18 +209,18 @@ class Stage:
         gateway.kill()
         if embedded := self.servers.get("embedded"):
             embedded.kill()
-            embedded.start()
+            embedded.start(self.lab.arguments.weir)
         lost = None
         if loses_data:
             lost = (gateway.home / "data/state/name").read_text()
             shutil.rmtree(gateway.home / "data")
             if not self.scenario.has_shared_state:
-                shutil.rmtree(gateway.state / "rocketmq")
+                shutil.rmtree(gateway.own_state / "rocketmq")
         yield
-        gateway.start()
+        gateway.start(self.lab.arguments.weir)
         if lost:
             # The successor has another name, and its changes fail while the lost instance has not confirmed them.
-            gateway.call("DELETE", f"gateway/instances?instance={lost}")
+            gateway.call("DELETE", f"/weir/v1/gateway/instances?instance={lost}")
 
 
 def attempt(action, consumer):
