@@ -354,12 +354,16 @@ $(TARGET)/pulsar/tools-%/.ready: tests/pulsar/tools/pom.xml tests/pulsar/tools/T
 $(TARGET)/pulsar/go-newest: $(wildcard tests/pulsar/go/go.* tests/pulsar/go/*.go)
 	cd tests/pulsar/go && GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $@) .
 
-# The last Go client that can miss a close, and that retries almost every error.
+# The last Go client that can miss a close, and that retries almost every error. Like all before 0.22, it completes a
+# masked batch only with index acknowledgement, and sends no schema version outside a batch.
 .PHONY: older-go
-older-go: $(TARGET)/pulsar/go-older
+older-go: $(TARGET)/pulsar/go-older $(PAYLOADS)/go-older
 
 $(TARGET)/pulsar/go-older: $(wildcard tests/pulsar/go/older.* tests/pulsar/go/*.go)
 	cd tests/pulsar/go && GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -modfile=older.mod -o $(abspath $@) .
+
+$(PAYLOADS)/go-older: $(wildcard tests/pulsar/go/older.* tests/pulsar/go/payloads/*.go)
+	cd tests/pulsar/go && GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -modfile=older.mod -o $(abspath $@) ./payloads
 
 # The newest Java clients of Pulsar and RocketMQ, which only `make test-full` runs.
 .PHONY: newest-clients

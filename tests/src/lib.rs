@@ -72,8 +72,8 @@ pub fn require(path: &Path, make: &str) {
     const TIERS: [&str; 3] = ["with_clients", "with_brokers", "with_tools"];
     let tiers_with_it = match make {
         "python" | "java" | "go" | "pulsar-clients" | "payload-drivers" | "newest-clients"
-        | "rust-client" => &TIERS[..],
-        "rocketmq" | "pulsar-broker" | "pulsar-proxy" | "pulsar-4.0" | "older-go" => &TIERS[1..],
+        | "rust-client" | "older-go" => &TIERS[..],
+        "rocketmq" | "pulsar-broker" | "pulsar-proxy" | "pulsar-4.0" => &TIERS[1..],
         _ => &TIERS[2..],
     };
     // A test's thread has the name of the test.

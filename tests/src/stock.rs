@@ -13,7 +13,7 @@
 //! | `turn` | `within` (ms) | waits for a producer that is waiting for exclusive access (Java only) |
 //! | `send` | `payload`, `key`, `delay` (ms), `sequence` (ID), `copies` (how often to send the payload; Java only), `transaction`, properties | sends asynchronously |
 //! | `flush` | | waits until all sent messages are acknowledged |
-//! | `consume` | `topic` or `pattern` (with `mode`: Java enum name, Java only), `subscription`, `type`, `name`, `batch-index` (`yes` or `no`; the client's default if absent), `receipts`, `non-durable` (Java and Go), `ungrouped` (acknowledgements are sent at once; Java and Go), `group` (the time for which they are grouped, ms; Java and Go), `delay` (of negative acknowledgements, ms), `encrypted` (Java only), `dead-letters` (a topic; with `redeliveries` and `retry-topic`), `retries`, `patience` (acknowledgement timeout, ms), `filter` (the subscription property `weir.filter`; Java and Go), `hashes` (such as `0-9`), `queue` (receiver queue size; not Rust), `transactional`, properties | subscribes from the earliest position |
+//! | `consume` | `topic` or `pattern` (with `mode`: Java enum name, Java only), `subscription`, `type`, `name`, `batch-index` (`yes` or `no`; the client's default if absent), `receipts`, `schema` (`bytes`; Go only), `non-durable` (Java and Go), `ungrouped` (acknowledgements are sent at once; Java and Go), `group` (the time for which they are grouped, ms; Java and Go), `delay` (of negative acknowledgements, ms), `encrypted` (Java only), `dead-letters` (a topic; with `redeliveries` and `retry-topic`), `retries`, `patience` (acknowledgement timeout, ms), `filter` (the subscription property `weir.filter`; Java and Go), `hashes` (such as `0-9`), `queue` (receiver queue size; not Rust), `transactional`, properties | subscribes from the earliest position |
 //! | `read`, `more` | `topic`, `compacted` and `after` (a received payload; both Java only), properties (Go only) | opens a reader; checks whether it has a message available |
 //! | `receive` | `within` (ms), `keep` (a name that later commands give as `payload`; not Rust) | returns the next message of a consumer or reader |
 //! | `acknowledge`, `acknowledge-up-to`, `refuse` | `payload`, `transaction` (`acknowledge`; in Java also `acknowledge-up-to`) | acknowledges a received message individually, cumulatively or negatively |
@@ -48,6 +48,8 @@ pub enum Client {
     Python,
     /// The Go client.
     Go,
+    /// The Go client of `make older-go`, which only the modules named `full` may use.
+    OlderGo,
     /// The Rust crate `pulsar`, which only the modules named `full` may use.
     Rust,
 }
@@ -67,6 +69,10 @@ impl Client {
             }
             Self::Go => {
                 let version = pinned(include_str!("../pulsar/go/go.mod"), "pulsar-client-go v");
+                format!("Go {version}")
+            }
+            Self::OlderGo => {
+                let version = pinned(include_str!("../pulsar/go/older.mod"), "pulsar-client-go v");
                 format!("Go {version}")
             }
             Self::Rust => {
@@ -92,6 +98,11 @@ impl Client {
             Self::Java(version) => java(&format!("java-{version}"), "Client"),
             Self::Python => python::command("drivers/stock.py"),
             Self::Go => Command::new(built("go-newest")),
+            Self::OlderGo => {
+                let driver = crate::target().join("pulsar/go-older");
+                crate::require(&driver, "older-go");
+                Command::new(driver)
+            }
             Self::Rust => {
                 let driver = crate::target().join("pulsar/rust");
                 crate::require(&driver, "rust-client");

@@ -318,6 +318,9 @@ func consume(r request) (string, error) {
 		Properties:                     r.properties,
 		RetryEnable:                    r.given["retries"] != "",
 	}
+	if r.given["schema"] == "bytes" {
+		options.Schema = pulsar.NewBytesSchema(nil)
+	}
 	if r.given["non-durable"] != "" {
 		options.SubscriptionMode = pulsar.NonDurable
 	}

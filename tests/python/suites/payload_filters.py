@@ -43,6 +43,7 @@ def drivers(target):
     return {
         "java": [*java, "-cp", class_path, "Payloads"],
         "go": [built / "go"],
+        "go-older": [built / "go-older"],
         "python": [sys.executable, servers.WORKSPACE / "tests/python/drivers/payload_driver.py"],
     }
 
@@ -198,9 +199,8 @@ def main():
     parser.add_argument(
         "--target", type=pathlib.Path, default=servers.WORKSPACE / "target", help="Cargo's target directory"
     )
-    parser.add_argument(
-        "--client", action="append", choices=["java", "go", "python"], help="run only this client's rows"
-    )
+    newest = ["java", "go", "python"]
+    parser.add_argument("--client", action="append", choices=[*newest, "go-older"], help="run only this client's rows")
     arguments = parser.parse_args()
     checker = Checker(*(urllib.parse.urlsplit(url).netloc for url in (arguments.url, arguments.admin)))
     commands = drivers(arguments.target)
@@ -212,7 +212,7 @@ def main():
 
         live = {"topic": f"persistent://{arguments.namespace}/new-schema"}
         new_schema = threads.submit(attempt, checker.check_new_schema, live)
-        results = [*clients.map(run, arguments.client or commands), ("a new schema: 1 row", new_schema.result())]
+        results = [*clients.map(run, arguments.client or newest), ("a new schema: 1 row", new_schema.result())]
     checker.client.close()
     for summary, problems in results:
         print(summary, *sorted(problems), sep="\n  ")

@@ -68,8 +68,8 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// send publishes the values, numbered from first, and then possibly the end marker. Without batching, this client
-// sends no schema version.
+// send publishes the values, numbered from first, and then possibly the end marker. Without batching, a client
+// before 0.22 sends no schema version.
 func (w writer) send(client pulsar.Client, topic string, isBatched bool, first int, isLast bool) {
 	producer := must(client.CreateProducer(pulsar.ProducerOptions{
 		Topic: topic, Schema: w.schema, DisableBatching: !isBatched, BatchingMaxPublishDelay: time.Hour,

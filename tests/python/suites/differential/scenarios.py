@@ -153,7 +153,7 @@ def observe_pending(run, numbers):
 
 @scenario("shared", "exclusive", "key-shared", clients=UNDECLARED, runs_embedded=False, is_short=False)
 def fallback(run):
-    """These clients complete no masked batch without index acknowledgements."""
+    """Without index acknowledgements, these clients complete no masked batch, except for Go from 0.22."""
     switch_to_masking(run)
     run.subscribe()
     traffic(run)

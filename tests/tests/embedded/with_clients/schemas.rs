@@ -106,18 +106,33 @@ fn admin_client_uploads_compares_and_deletes_schemas() {
     assert_eq!(call(&format!("schemas.getSchemaInfo\t{TOPIC}")).unwrap_err(), not_found);
 }
 
-#[test]
-fn go_consumer_decodes_bytes_schema_messages() {
+fn check_bytes_schema(client: stock::Client, consumer_options: &str) {
     let weir = Home::new().start();
-    let mut go = stock::Client::Go.start(&weir.service_url());
+    let mut go = client.start(&weir.service_url());
     for line in [
         "produce\tas=p\ttopic=blobs\tschema=bytes\tbatch=10",
         "send\tas=p\tpayload=blob",
         "flush\tas=p",
-        "consume\tas=c\ttopic=blobs\tsubscription=s",
+        &format!("consume\tas=c\ttopic=blobs\tsubscription=s{consumer_options}"),
     ] {
         go.request(line).unwrap();
     }
     let received = go.request("receive\tas=c\twithin=20000\tdecode=yes").unwrap();
     assert_eq!(received.unwrap()["payload"], "blob");
+}
+
+#[test]
+fn go_consumer_decodes_bytes_schema_messages() {
+    // From 0.22, these messages have no schema version, so the consumer needs a schema of its own.
+    check_bytes_schema(stock::Client::Go, "\tschema=bytes");
+}
+
+mod full {
+    use super::*;
+
+    /// Before 0.22, Go registers this schema, writes the version that it gets into messages, and looks it up.
+    #[test]
+    fn older_go_consumer_decodes_bytes_schema_messages() {
+        check_bytes_schema(stock::Client::OlderGo, "");
+    }
 }

@@ -107,10 +107,9 @@ fn resend_to_a_silent_consumer_loses_nothing_and_completes_with_and_without_the_
     }
 }
 
-#[test]
-fn consumers_that_acknowledge_one_message_each_make_progress_with_and_without_the_option() {
-    let gateway = Gateway::start("one-each", LATE, &[]);
-    let ([mut go], topic) = (gateway.clients([Client::Go]), gateway.filtered_topic("t"));
+/// Has Go consumers acknowledge one message each by index, until only H of the masked batch is left. Returns the topic.
+fn acknowledge_one_message_each(gateway: &Gateway, client: Client) -> String {
+    let ([mut go], topic) = (gateway.clients([client]), gateway.filtered_topic("t"));
     let options = "\tbatch-index=yes\tungrouped=yes\treceipts=yes";
     go.subscribe(&topic, "s", options);
     go.publish(&topic, "\tbatch=8", &letters("aBcDeFgH"));
@@ -128,17 +127,29 @@ fn consumers_that_acknowledge_one_message_each_make_progress_with_and_without_th
         assert_eq!(go.id(payload).1, index);
     }
     go.run("close\tas=s");
-    // A consumer without the option cannot complete the masked batch. It must not end the masking for others.
+    topic
+}
+
+/// Checks a client that cannot complete a masked batch without the option. It must not end the masking for others.
+fn check_progress_with_declared_option(gateway: &Gateway, topic: &str, client: Client) {
+    let [mut client] = gateway.clients([client]);
     for _ in 0..2 {
-        go.subscribe(&topic, "s", "\tungrouped=yes\treceipts=yes");
-        go.consume("s", &["H"]);
-        assert_eq!(go.id("H").1, 7);
-        go.run("close\tas=s");
+        client.subscribe(topic, "s", "\tungrouped=yes\treceipts=yes");
+        client.consume("s", &["H"]);
+        assert_eq!(client.id("H").1, 7);
+        client.run("close\tas=s");
     }
     gateway.weir.wait_for_log("weir.batch-index-ack=false");
-    go.subscribe(&topic, "s", "\tungrouped=yes\treceipts=yes\t.weir.batch-index-ack=false");
-    go.consume("s", &["B", "D", "F", "H"]);
-    gateway.cluster.wait_for_backlog(&topic, "s", 0);
+    client.subscribe(topic, "s", "\tungrouped=yes\treceipts=yes\t.weir.batch-index-ack=false");
+    client.consume("s", &["B", "D", "F", "H"]);
+    gateway.cluster.wait_for_backlog(topic, "s", 0);
+}
+
+#[test]
+fn consumers_that_acknowledge_one_message_each_make_progress_with_and_without_the_option() {
+    let gateway = Gateway::start("one-each", LATE, &[]);
+    let topic = acknowledge_one_message_each(&gateway, Client::Go);
+    check_progress_with_declared_option(&gateway, &topic, Client::Java("4.0.9"));
 }
 
 #[test]
@@ -274,5 +285,16 @@ fn second_transaction_conflicts_wherever_the_accepted_messages_are_in_their_batc
             java.run("commit\tas=first");
         }
         gateway.cluster.wait_for_backlog(&topic, "s", 0);
+    }
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn older_go_makes_progress_with_and_without_the_option() {
+        let gateway = Gateway::start("older-one-each", LATE, &[]);
+        let topic = acknowledge_one_message_each(&gateway, Client::OlderGo);
+        check_progress_with_declared_option(&gateway, &topic, Client::OlderGo);
     }
 }
