@@ -3,7 +3,7 @@ module weir/tests/pulsar
 go 1.27.0
 
 require (
-	github.com/apache/pulsar-client-go v0.21.0
+	github.com/apache/pulsar-client-go v0.22.0
 	google.golang.org/protobuf v1.36.12
 )
 
@@ -23,10 +23,8 @@ require (
 	github.com/go-viper/mapstructure/v2 v2.6.0 // indirect
 	github.com/golang-jwt/jwt/v5 v5.5.0 // indirect
 	github.com/google/shlex v0.0.0-20191202100458-e7afc7fbc510 // indirect
-	github.com/hamba/avro/v2 v2.31.0 // indirect
-	github.com/json-iterator/go v1.1.12 // indirect
+	github.com/iskorotkov/avro/v2 v2.36.0 // indirect
 	github.com/klauspost/compress v1.21.1 // indirect
-	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd // indirect
 	github.com/modern-go/reflect2 v1.0.2 // indirect
 	github.com/mschoch/smat v0.2.0 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect

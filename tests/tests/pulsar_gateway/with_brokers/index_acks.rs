@@ -153,6 +153,28 @@ fn consumers_that_acknowledge_one_message_each_make_progress_with_and_without_th
 }
 
 #[test]
+fn newest_go_completes_a_masked_batch_without_the_option() {
+    let gateway = Gateway::start("go-masked", LATE, &[]);
+    let ([mut go], topic) = (gateway.clients([Client::Go]), gateway.filtered_topic("t"));
+    go.subscribe(&topic, "s", "\t.weir.batch-index-ack=true");
+    go.publish(&topic, "\tbatch=4", &letters("aBcD"));
+    go.consume("s", &["B", "D"]);
+    assert_eq!(go.id("D").1, 3);
+    gateway.cluster.wait_for_backlog(&topic, "s", 0);
+}
+
+#[test]
+fn newest_go_completes_a_masked_batch_that_an_earlier_consumer_got_rewritten() {
+    let gateway = Gateway::start("go-completes", LATE, &[]);
+    let topic = acknowledge_one_message_each(&gateway, Client::Go);
+    let [mut go] = gateway.clients([Client::Go]);
+    go.subscribe(&topic, "s", "\tungrouped=yes\treceipts=yes");
+    go.consume("s", &["H"]);
+    assert_eq!(go.id("H").1, 7);
+    gateway.cluster.wait_for_backlog(&topic, "s", 0);
+}
+
+#[test]
 fn late_acknowledgement_of_a_rewritten_batch_loses_nothing_after_its_binding_is_gone() {
     let gateway = Gateway::start("late-index-ack", LATE, &[]);
     let ([mut python], topic) = (gateway.clients([Client::Python]), gateway.filtered_topic("t"));

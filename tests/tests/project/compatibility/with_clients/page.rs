@@ -41,7 +41,7 @@ status. A mistake, such as a misspelt class, gets a final error at once.
 | Client | What was tried | Note |
 | --- | --- | --- |
 | Java 5.0.2 | `make test-full` checks, in both modes, that it has every feature that the tables show for Java 4.2.4 | |
-| Go 0.19.0 | `make test-full` compares its deliveries with those on Pulsar | |
+| Go 0.19.0 | `make test-full` compares its deliveries with those on Pulsar, and filters its payloads | Before 0.22, Go completes a [masked batch](batches.md#index-acknowledgement-turned-off) only with index acknowledgement, and sends no schema version outside a batch |
 | DotPulsar 5.3.1 (.NET) | Filtered batches and their acknowledgements, in both modes, once. No test runs it | It can silently lose a consumer when the server closes several at once, also without weir |
 
 ## Gateway
