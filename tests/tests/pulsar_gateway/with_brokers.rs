@@ -31,7 +31,7 @@ use crate::driver::Driver;
 
 /// Receives masked batches.
 pub(crate) const JAVA: Client = Client::Java("4.2.4");
-/// Receives rewritten batches, as the Python and Go clients do.
+/// Receives rewritten batches, as the Python client does.
 const OLD_JAVA: Client = Client::Java("2.10.6");
 
 /// A filter's class and the name of its artifact.

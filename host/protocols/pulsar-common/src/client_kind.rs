@@ -10,6 +10,10 @@ use super::errors::RequestError;
 /// The consumer property by which an application declares whether it has enabled batch index acknowledgement.
 const INDEX_ACK_PROPERTY: &str = weir_types::consumer_properties::BATCH_INDEX_ACK;
 
+/// The version of a Go client that was built from a checkout, or with a tool such as Bazel, and so states none or 0.0.0. Every
+/// such client acknowledges by index and skips hidden messages, but whether it completes a masked batch is unknown.
+const UNSTATED: [u32; 3] = [u32::MAX; 3];
+
 /// A client library and its version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientKind {
@@ -142,7 +146,7 @@ impl ClientKind {
         let (skips, completes) = match self {
             Self::Java(version) => (version >= [2, 6, 0], version >= [4, 2, 4]),
             Self::Cpp(version) => (version >= [3, 2, 0], false),
-            Self::Go(version) => (version >= [0, 10, 0], false),
+            Self::Go(version) => (version >= [0, 10, 0], ([0, 22, 0]..UNSTATED).contains(&version)),
             Self::Weir => (true, true),
             Self::Rust | Self::DotPulsar | Self::Flex | Self::Unknown => (false, false),
         };
@@ -168,10 +172,8 @@ impl ClientKind {
     }
 }
 
-/// Returns the version of a Go client. A build from a checkout, or with a tool such as Bazel, states none or 0.0.0, and
-/// counts as the newest: every release that uses this prefix acknowledges by index and takes masks.
 fn go_version(text: &str) -> [u32; 3] {
-    text.strip_prefix('v').and_then(version).filter(|version| *version != [0; 3]).unwrap_or([u32::MAX; 3])
+    text.strip_prefix('v').and_then(version).filter(|version| *version != [0; 3]).unwrap_or(UNSTATED)
 }
 
 /// Parses the three numbers at the start of a version string.
@@ -212,7 +214,8 @@ mod tests {
             ("2.10.6", true, false, true),
             ("2.10.2", false, false, false),
             ("Pulsar-CPP-v4.2.0", true, false, true),
-            ("Pulsar-Go-v0.19.0", true, false, true),
+            ("Pulsar-Go-v0.21.0", true, false, true),
+            ("Pulsar-Go-v0.22.0", true, true, true),
             ("Pulsar-Go-version-unknown", true, false, true),
             ("Pulsar-Go-v0.0.0-20260101000000-0123456789ab", true, false, true),
             ("Pulsar-Go-", true, false, true),

@@ -13,7 +13,7 @@ use crate::ClientKind;
 impl ClientKind {
     /// Returns whether a request is a reader's.
     ///
-    /// An Exclusive non-durable consumer that resumes sends the same request. Go and Java up to 4.0 would not complete a
+    /// An Exclusive non-durable consumer that resumes sends the same request. Older Go and Java would not complete a
     /// reader's masked batches, so for them only a name that the client generates for readers counts.
     pub fn is_reader(self, request: &CommandSubscribe) -> bool {
         let has_generated_name = |length: usize, is_allowed: fn(&u8) -> bool| {

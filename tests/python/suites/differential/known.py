@@ -38,7 +38,8 @@ def documented():
 
 def is_masked(run):
     client = run.client
-    is_by_default = client.library == "java-4.2.4" or client == JAVA_4_1
+    is_newest_go = client.library == "go" and not run.stage.arguments.older_go
+    is_by_default = client.library == "java-4.2.4" or client == JAVA_4_1 or is_newest_go
     return is_by_default or (client.has_index_acks and client.is_declared)
 
 

@@ -13,7 +13,7 @@ JAVA, GO = ([client for client in CLIENTS if client.language == name] for name i
 # The Python client has no such consumer.
 NON_DURABLE = [client for client in DEFAULTS if client in JAVA + GO]
 GROUPING = [client for client in JAVA + GO if client.has_index_acks]
-# These get masked batches once a consumer of the subscription has acknowledged by index.
+# These get masked batches once a consumer of the subscription has acknowledged by index. Go from 0.22 always does.
 SWITCHING = [client for client in GROUPING if client.library in ("java-4.0.9", "go")]
 # These then get masked batches too, until the gateway has found that their option is off.
 UNDECLARED = [dataclasses.replace(client, has_index_acks=False) for client in SWITCHING]

@@ -107,26 +107,26 @@ fn resend_to_a_silent_consumer_loses_nothing_and_completes_with_and_without_the_
     }
 }
 
-/// Has Go consumers acknowledge one message each by index, until only H of the masked batch is left. Returns the topic.
+/// Has consumers acknowledge one message each by index, until only H of the masked batch is left. Returns the topic.
 fn acknowledge_one_message_each(gateway: &Gateway, client: Client) -> String {
-    let ([mut go], topic) = (gateway.clients([client]), gateway.filtered_topic("t"));
+    let ([mut client], topic) = (gateway.clients([client]), gateway.filtered_topic("t"));
     let options = "\tbatch-index=yes\tungrouped=yes\treceipts=yes";
-    go.subscribe(&topic, "s", options);
-    go.publish(&topic, "\tbatch=8", &letters("aBcDeFgH"));
-    go.consume("s", &["B"]);
+    client.subscribe(&topic, "s", options);
+    client.publish(&topic, "\tbatch=8", &letters("aBcDeFgH"));
+    client.consume("s", &["B"]);
     gateway.wait_for_status(&topic, "s", "warning", "still holds rewritten batches");
     for (payload, index) in [("D", 3), ("F", 5)] {
-        go.run("close\tas=s");
-        go.subscribe(&topic, "s", options);
+        client.run("close\tas=s");
+        client.subscribe(&topic, "s", options);
         // The first acknowledgement is dropped if the batch has overtaken the gateway's request for the topic's end.
-        if go.receive("s")["payload"] == "B" && payload == "D" {
-            go.run("acknowledge\tas=s\tpayload=B");
-            go.expect("s", &[payload]);
+        if client.receive("s")["payload"] == "B" && payload == "D" {
+            client.run("acknowledge\tas=s\tpayload=B");
+            client.expect("s", &[payload]);
         }
-        go.run(&format!("acknowledge\tas=s\tpayload={payload}"));
-        assert_eq!(go.id(payload).1, index);
+        client.run(&format!("acknowledge\tas=s\tpayload={payload}"));
+        assert_eq!(client.id(payload).1, index);
     }
-    go.run("close\tas=s");
+    client.run("close\tas=s");
     topic
 }
 
@@ -148,15 +148,15 @@ fn check_progress_with_declared_option(gateway: &Gateway, topic: &str, client: C
 #[test]
 fn consumers_that_acknowledge_one_message_each_make_progress_with_and_without_the_option() {
     let gateway = Gateway::start("one-each", LATE, &[]);
-    let topic = acknowledge_one_message_each(&gateway, Client::Go);
+    let topic = acknowledge_one_message_each(&gateway, Client::Java("4.0.9"));
     check_progress_with_declared_option(&gateway, &topic, Client::Java("4.0.9"));
 }
 
 #[test]
-fn newest_go_completes_a_masked_batch_without_the_option() {
+fn newest_go_completes_a_masked_batch_at_its_defaults() {
     let gateway = Gateway::start("go-masked", LATE, &[]);
     let ([mut go], topic) = (gateway.clients([Client::Go]), gateway.filtered_topic("t"));
-    go.subscribe(&topic, "s", "\t.weir.batch-index-ack=true");
+    go.subscribe(&topic, "s", "");
     go.publish(&topic, "\tbatch=4", &letters("aBcD"));
     go.consume("s", &["B", "D"]);
     assert_eq!(go.id("D").1, 3);
@@ -166,7 +166,7 @@ fn newest_go_completes_a_masked_batch_without_the_option() {
 #[test]
 fn newest_go_completes_a_masked_batch_that_an_earlier_consumer_got_rewritten() {
     let gateway = Gateway::start("go-completes", LATE, &[]);
-    let topic = acknowledge_one_message_each(&gateway, Client::Go);
+    let topic = acknowledge_one_message_each(&gateway, Client::Java("4.0.9"));
     let [mut go] = gateway.clients([Client::Go]);
     go.subscribe(&topic, "s", "\tungrouped=yes\treceipts=yes");
     go.consume("s", &["H"]);

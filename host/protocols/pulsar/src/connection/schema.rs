@@ -31,7 +31,7 @@ const RESPONSE_BYTES: usize = 2 * weir_broker::MAX_DEFINITION_BYTES;
 enum RequestedVersion {
     Latest,
     Number(u64),
-    /// The empty version that producers of plain bytes get. The Go client writes it into messages and looks it up.
+    /// The empty version that producers of plain bytes get. Go before 0.22 writes it into messages and looks it up.
     PlainBytes,
 }
 

@@ -146,8 +146,8 @@ impl Redactor {
             (Plan::Protobuf(plan), _) => ("Protobuf", plan.apply(data, edits, output)),
             (Plan::Avro(_), _) if format.spec.writer.is_none() && format.spec.has_moved_fields => {
                 let reason = "the message names no schema version, and the topic's versions differ by more than \
-                              appended fields, so a rule could hit the wrong field; the Go client names a version only \
-                              in a batch, which excludes delayed messages and retries, so move such producers to a new topic";
+                              appended fields, so a rule could hit the wrong field; the Go client names none in retries, \
+                              nor outside a batch before 0.22, so move such producers to a new topic";
                 ("Avro", Err(reason.into()))
             }
             (Plan::Avro(plan), Codec::Avro { writer, offset, may_be_older, .. }) => {

@@ -10,8 +10,14 @@ use super::*;
 const JAVA_4_0: ClientKind = ClientKind::Java([4, 0, 9]);
 const JAVA_4_1: ClientKind = ClientKind::Java([4, 1, 1]);
 const GO: ClientKind = ClientKind::Go([0, 19, 0]);
-const KINDS: [ClientKind; 5] =
-    [JAVA_4_0, JAVA_4_1, ClientKind::Java([4, 2, 4]), GO, ClientKind::Cpp([4, 2, 0])];
+const KINDS: [ClientKind; 6] = [
+    JAVA_4_0,
+    JAVA_4_1,
+    ClientKind::Java([4, 2, 4]),
+    GO,
+    ClientKind::Go([0, 22, 0]),
+    ClientKind::Cpp([4, 2, 0]),
+];
 const DISPATCHES: [Dispatch; 3] = [Dispatch::Single, Dispatch::ByKey, Dispatch::Shared];
 
 fn check(case: Case, steps: impl IntoIterator<Item = Step>) {

@@ -112,6 +112,7 @@ impl Client {
         // The other clients track hidden slots too, and so never complete a masked batch by themselves.
         let open = match self.library.kind {
             ClientKind::Java(version) if version >= [4, 2, 4] => shown.iter().copied().collect(),
+            ClientKind::Go(version) if version >= [0, 22, 0] => shown.iter().copied().collect(),
             _ => all.collect(),
         };
         let entry = delivered.position().entry as usize;
