@@ -108,6 +108,7 @@ export async function changeClass() {
         await confirm("Cancel");
       }
       assert.equal(await minutes(), 5);
+      await see("minutes: 12", region("Candidate"));
       await button("Promote").click();
       await see('"minutes": 12', dialog);
       await confirm("Promote");

@@ -28,7 +28,7 @@ export async function resolveConflicts() {
       await field("expression").fill("key != 'mine'");
       await button("Save binding").click();
       await retry("Save");
-      await see("The binding was already saved", page.getByRole("status"));
+      await see("Binding created", page.getByRole("status"));
       await open("binding", target);
       await button("Delete binding").click();
       await bindCel(target, "key != 'theirs'");
@@ -37,9 +37,9 @@ export async function resolveConflicts() {
       assert.equal(await expressionOf(target), "key != 'theirs'");
       await button("Delete it anyway", region("Active binding")).click();
       await retry("Delete");
-      await see("The binding was already deleted", page.getByRole("status"));
+      await see("Binding deleted", page.getByRole("status"));
       assert.equal(await expressionOf(target), undefined);
     },
-    /(ERR_FAILED|status of 4(04|09|12)).*bindings\?/,
+    /(ERR_FAILED|status of 412).*bindings\?/,
   );
 }

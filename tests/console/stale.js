@@ -20,7 +20,7 @@ import {
 const status = page.getByRole("status");
 const isChange = (url) => url.searchParams.has("expect");
 const REFUSED = /status of 412.*expect=/;
-const RETRIED = /(ERR_FAILED|status of 409).*expect=/;
+const RETRIED = /ERR_FAILED.*expect=/;
 
 /** Confirms a dialog twice. The first response is lost, and the second request reaches the other gateway. */
 async function retry(label) {
@@ -41,7 +41,6 @@ async function retry(label) {
   };
   await page.route(isChange, divert, { times: 1 });
   await confirm(label);
-  await see("had already been done", status);
 }
 
 async function refuse(label, reason = "has changed in the meantime") {
@@ -83,6 +82,7 @@ export async function meetOtherChanges(namespace) {
       await button("Roll back", row("2 · replaced")).click();
       const request = page.waitForRequest((it) => isChange(new URL(it.url())));
       await retry("Roll back");
+      await see(/^gets 2 messages back$/, region("Rolled back"));
       await receives(numbered(1, 2));
       // The same confirmation in another console has another key.
       const path = (await request).url().slice(setup.admin.length);
@@ -90,11 +90,31 @@ export async function meetOtherChanges(namespace) {
       await button("Show rewind").click();
       for (const text of ["were returned", /^returned at /]) await see(text, region("Rolled back"));
       assert.equal(await button("Rewind", region("Rolled back")).count(), 0);
+      await button("Roll back", row("2 · replaced")).click();
+      await confirm("Roll back");
+      await see("were returned", region("Rolled back"));
       await publish(topic, numbered(4));
       await receives(numbered(4));
     },
     RETRIED,
   );
+
+  await step("a recovery from the result of a rollback is offered once", async () => {
+    await bindCel(target, "properties.n == '7'");
+    await publish(topic, numbered(6, 7));
+    await receives(numbered(7));
+    await open("binding/history", target);
+    await button("Roll back", row("4 · replaced")).click();
+    await dialog.getByLabel("Return the messages").uncheck();
+    await confirm("Roll back");
+    await button("Rewind", region("Rolled back")).click();
+    await confirm("Rewind");
+    await receives(numbered(6));
+    await see(/^gets 1 message back$/, region("Rolled back"));
+    assert.equal(await button("Rewind", region("Rolled back")).count(), 0);
+    await button("Show rewind").first().click();
+    await see("were returned", region("Rolled back"));
+  });
 
   await step(
     "a rewind and a resumption apply only to the state that was shown",
@@ -132,6 +152,7 @@ export async function meetOtherChanges(namespace) {
       await see("2 messages in all");
       await button("Drop").first().click();
       await retry("Drop");
+      await see("Dropped 1 message", status);
       await see("1 message in all");
     },
     RETRIED,

@@ -102,6 +102,7 @@ fn a_change_with_the_present_revision_is_made_once() {
         let rewind = format!("/subscriptions/rewind?{SUBSCRIPTION}&position={position}");
         once("POST", &rewind, &revision(&weir, &path, "/0/revision"), b"");
     }
+    once("POST", &format!("/subscriptions/assign?{SUBSCRIPTION}&role=billing"), "none", b"");
     once("POST", &format!("/subscriptions/pause?{SUBSCRIPTION}"), "none", b"");
     let since = weir.get(&format!("/weir/v1{path}"))[0]["attention"][0]["at"].to_string();
     once("POST", &format!("/subscriptions/resume?{SUBSCRIPTION}"), &since, b"");
@@ -122,13 +123,22 @@ fn a_request_with_a_key_is_carried_out_once_by_all_instances() {
     for value in ["a", "b", "c"] {
         let _ = put_table(&one, "", value).ok();
     }
-    let _ = roll_back(&one, "first").ok();
+    assert_eq!(roll_back(&one, "").status, 400);
+    let first = roll_back(&one, "first").ok().json();
     let one = one.kill().start();
     for weir in [&one, &two] {
-        let response = roll_back(weir, "first");
-        assert_eq!((response.status, &response.json()["code"]), (409, &json!("already-done")));
+        assert_eq!(roll_back(weir, "first").ok().json(), first);
         assert_eq!(active(weir), "b");
     }
     let _ = roll_back(&two, "second").ok();
     assert_eq!(active(&one), "a");
+
+    let put = |rows: &str| {
+        let headers = [("Idempotency-Key", "third")];
+        http::call(one.admin, "PUT", "/weir/v1/tables/plans?key=id", &headers, rows.as_bytes()).unwrap()
+    };
+    assert_eq!(put("id,n\n1,d").ok().json(), put("id,n\n1,d").ok().json());
+    let other = put("id,n\n1,e");
+    assert!(other.status == 409 && other.to_string().contains("with other content"), "{other}");
+    assert_eq!(active(&one), "d");
 }

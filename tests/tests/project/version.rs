@@ -37,7 +37,7 @@ fn public_crates_match_the_released_requirements() {
     let packages = lock["package"].as_array().unwrap();
     for (names, series) in [
         ("plugin-api", "1."),
-        ("client model", "0.2."),
+        ("client model", "0.3."),
         ("plugin-derive host text threshold tls units wire", "0.1."),
     ] {
         for name in names.split(' ').map(|name| format!("weir-{name}")) {

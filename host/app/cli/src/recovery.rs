@@ -152,6 +152,7 @@ fn print_rewind(rewind: &Rewind) {
     let command = command(rewind);
     if rewind.rewound {
         let returning = match rewind.returning {
+            _ if rewind.recovered_at.is_some() => "has been recovered by an earlier request".to_owned(),
             Some(0) => "has missed no stored message that its filters now accept".to_owned(),
             Some(messages) => format!("gets {} back", output::pluralize(messages, "message", "messages")),
             None => "gets its missed messages back".to_owned(),

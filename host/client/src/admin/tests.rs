@@ -211,7 +211,7 @@ async fn bindings_round_trip() {
     removed.unwrap();
     assert_eq!(
         line,
-        "DELETE /weir/v1/bindings?topic=persistent%3A%2F%2Fpublic%2Fdefault%2Fflights&subscription=late HTTP/1.1"
+        "DELETE /weir/v1/bindings?subscription=late&topic=persistent%3A%2F%2Fpublic%2Fdefault%2Fflights HTTP/1.1"
     );
 
     let (server, admin) = MockServer::start().await;
@@ -229,7 +229,7 @@ async fn audit_sends_only_the_options_that_are_set() {
     let route = ListAuditRecords { since: Some(2000), role: Some("a&b".into()), ..Default::default() };
     let (records, (line, ..)) =
         join!(admin.call(route), server.response("200 OK", r#"[{"action":"grant.revoke"}]"#));
-    assert_eq!(line, "GET /weir/v1/audit?since=2000&role=a%26b HTTP/1.1");
+    assert_eq!(line, "GET /weir/v1/audit?role=a%26b&since=2000 HTTP/1.1");
     assert_eq!(records.unwrap()[0].action, "grant.revoke");
 }
 
@@ -279,7 +279,7 @@ async fn stream_skips_blank_lines_and_detects_truncation() {
     let route = GetLog { class: "demo.Late".into(), lines: Some(5), follow: true, shadow: false };
     let body = "{\"number\":1,\"text\":\"a\"}\n    \n{\"number\":2}\n{\"numb";
     let (lines, (line, ..)) = join!(admin.stream(route.clone()), server.response("200 OK", body));
-    assert_eq!(line, "GET /weir/v1/extensions/demo.Late/logs?lines=5&follow=true HTTP/1.1");
+    assert_eq!(line, "GET /weir/v1/extensions/demo.Late/logs?follow=true&lines=5 HTTP/1.1");
     let mut lines = lines.unwrap();
     let first = lines.next().await.unwrap().unwrap();
     assert_eq!((first.number, first.text.as_str()), (1, "a"));

@@ -38,8 +38,6 @@ pub enum ErrorCode {
     NotFound,
     /// The present state does not allow the request, or a precondition does not hold.
     Conflict,
-    /// A request with the same `Idempotency-Key` has been carried out already, so nothing was repeated.
-    AlreadyDone,
     /// The change looks like a mistake, and is accepted only with `force`, or the option that the error names.
     NeedsForce,
     /// The preview has warnings, which `strict` does not allow.

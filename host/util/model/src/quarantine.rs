@@ -60,6 +60,8 @@ pub struct QuarantinePage {
 pub struct QuarantineSummary {
     /// Their number.
     pub messages: u64,
+    /// Whether the count has stopped at its limit, so that others may remain.
+    pub more: bool,
     /// With this as `expect`, a release or a drop changes exactly these, and none that is quarantined later.
     pub revision: String,
 }

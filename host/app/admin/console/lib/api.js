@@ -52,10 +52,6 @@ export const isInvalid = (error) => error instanceof ApiError && [400, 403, 422]
  * @returns {error is ApiError & { revision: string }} */
 export const isStale = (error) => error instanceof ApiError && Boolean(error.revision);
 
-/** Returns whether a change has been made by an earlier attempt, whose response was lost.
- * @param {unknown} error */
-export const isAlreadyDone = (error) => error instanceof ApiError && error.code === "already-done";
-
 /** Returns the value of `expect` that makes weir refuse a change unless its subject is still like this, or still absent.
  * @param {{ revision?: string | null } | undefined} subject */
 export const revisionOf = (subject) => subject?.revision ?? "none";

@@ -1,6 +1,6 @@
 // Modal dialogs, confirmations and notifications.
 
-import { changeOnce, events, isAlreadyDone } from "../lib/api.js";
+import { changeOnce, events } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { failure } from "./content.js";
 import { actionForm, button, iconButton, submit } from "./controls.js";
@@ -89,12 +89,9 @@ export function confirm({ title, body, label, style = "destructive" }, action) {
     try {
       result = await action(change);
     } catch (error) {
-      if (!isAlreadyDone(error)) {
-        // Leaving the view closes the dialog. The sign-in page has no toasts.
-        if (!node.open && toasts.isConnected) document.body.appendChild(node).showModal();
-        throw error;
-      }
-      result = { lasting: "That had already been done, so nothing was repeated." };
+      // Leaving the view closes the dialog. The sign-in page has no toasts.
+      if (!node.open && toasts.isConnected) document.body.appendChild(node).showModal();
+      throw error;
     } finally {
       lock(false);
     }

@@ -19,7 +19,7 @@ export function recoveryChoice(hasVerdicts = true) {
 
 /** Whether consumers may undo what weir has done, or it has done nothing.
  * @param {Rewind} row */
-const isOpen = (row) => !row["recovered-at"] && (!row.rewound || row.busy || row.problem !== null);
+const isOpen = (row) => !row.rewound || row.busy || row.problem !== null;
 
 /** @param {Rewind} row */
 function stateOf(row) {
@@ -51,11 +51,16 @@ const notesOf = ({ missing, rewound, busy, doubt, note, problem }) =>
   ].map((text) => text && h("small", "", text));
 
 /** @param {Page} page
- * @param {Rollback} rollback */
-function rewindList(page, { rewinds }) {
+ * @param {Rollback} rollback
+ * @param {() => void} redraw */
+function rewindList(page, { rewinds }, redraw) {
   const identify = (/** @type {Rewind} */ row) => `${row.topic} ${row.subscription}`;
-  // A search in the result of an earlier rollback must not hide subscriptions of this one.
-  remember(page, { search: "", page: "" });
+  /** @param {Rewind} row */
+  const open = (row) =>
+    rewind(page.session, row, row.position, row["mistake-time"], (result) => {
+      Object.assign(row, result);
+      redraw();
+    });
   const list = localList(page, {
     noun: "subscriptions",
     text: identify,
@@ -68,11 +73,7 @@ function rewindList(page, { rewinds }) {
         [
           "Action",
           (row) =>
-            row.position && isOpen(row)
-              ? button("Rewind", () => rewind(page.session, row, row.position, row["mistake-time"]), {
-                  style: "small",
-                })
-              : "–",
+            row.position && isOpen(row) ? button("Rewind", () => open(row), { style: "small" }) : "–",
           "fit",
         ],
       ]),
@@ -93,8 +94,9 @@ function summaryOf({ since, rewinds, resets, unchanged }) {
 }
 
 /** @param {Page} page
- * @param {Rollback} rollback */
-const rollbackCard = (page, rollback) =>
+ * @param {Rollback} rollback
+ * @param {() => void} redraw */
+const rollbackCard = (page, rollback, redraw) =>
   card(
     "Rolled back",
     null,
@@ -103,16 +105,16 @@ const rollbackCard = (page, rollback) =>
       rollback["may-reveal"] &&
         notice(
           "warn",
-          "Nothing was returned. A required binding is affected, so a rewind could reveal hidden data.",
+          "The rollback returned nothing. A required binding is affected, so a rewind could reveal hidden data.",
         ),
       rollback.unconfirmed &&
-        notice("warn", "Nothing was returned. Do not rewind until every instance has the rollback."),
+        notice("warn", "The rollback returned nothing. Do not rewind until every instance has the rollback."),
       rollback.warnings.map((warning) => notice("warn", warning)),
       [...rollback.commands, ...rollback.resets.map((reset) => reset.command)].map((command) =>
         h("code", "command", command),
       ),
     ),
-    rollback.rewinds.length > 0 && rewindList(page, rollback),
+    rollback.rewinds.length > 0 && rewindList(page, rollback, redraw),
   );
 
 /** Returns the place where a view shows the result of a rollback. It must be outside live regions.
@@ -123,7 +125,14 @@ export function recoveryPanel(page, hasVerdicts = true) {
 
   /** @param {Rollback} result */
   function show(result) {
-    fill(node, hasVerdicts ? rollbackCard(page, result) : result.warnings.map((it) => notice("warn", it)));
+    // A search in the result of an earlier rollback must not hide subscriptions of this one.
+    if (result.rewinds.length) remember(page, { search: "", page: "" });
+    const draw = () =>
+      fill(
+        node,
+        hasVerdicts ? rollbackCard(page, result, draw) : result.warnings.map((it) => notice("warn", it)),
+      );
+    draw();
     // Closing the dialog scrolls to the button that opened it.
     requestAnimationFrame(() => node.scrollIntoView({ block: "nearest" }));
   }

@@ -38,8 +38,9 @@ function describe({ topic, subscription, returning, doubt, note, problem, missin
 /** @param {Session} session
  * @param {{ topic: string, subscription: string }} target
  * @param {string} [proposed] Message ids, or `earliest`.
- * @param {number | null} [mistakeTime] The time since which acknowledged messages are skipped. */
-export async function rewind(session, { topic, subscription }, proposed, mistakeTime) {
+ * @param {number | null} [mistakeTime] The time since which acknowledged messages are skipped.
+ * @param {(result: Rewind) => void} [onRecovered] Called if the user accepts the proposed recovery. */
+export async function rewind(session, { topic, subscription }, proposed, mistakeTime, onRecovered) {
   const title = "Rewind this subscription?";
   const found = await stateFor(title, get("subscriptions", { topic, subscription }));
   if (!found) return;
@@ -104,6 +105,7 @@ export async function rewind(session, { topic, subscription }, proposed, mistake
       const start =
         kind.value === "time" ? { since: position() } : { since: String(mistakeTime), position: position() };
       const { rewinds, warnings } = await change("POST subscriptions/recover", { ...request, ...start });
+      if (start.position && start.position === proposed) onRecovered?.(rewinds[0]);
       return { lasting: [...rewinds.map(describe), ...warnings.map((it) => `Warning: ${it}`)].join(". ") };
     }
     await change("POST subscriptions/rewind", { ...request, position: position(), force: force.read() });

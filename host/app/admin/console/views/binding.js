@@ -1,6 +1,6 @@
 // The editor of a binding, with a preview on recent messages.
 
-import { ApiError, get, isAlreadyDone, isInvalid, isStale, post, revisionOf } from "../lib/api.js";
+import { ApiError, get, isInvalid, isStale, post, revisionOf } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { forgetForm, keepDraft, keptForm, takeDraft } from "../lib/draft.js";
 import { count, plural } from "../lib/format.js";
@@ -125,17 +125,15 @@ function announce({ outcome, overrides }) {
  * null after a conflict.
  * @param {Guard} guard
  * @param {import("./binding/conflict.js").Edit} edit
- * @param {(expect: string, isMade: boolean) => Promise<import("../ui/dialogs.js").Announcement>} send */
+ * @param {(expect: string) => Promise<import("../ui/dialogs.js").Announcement>} send */
 async function guarded(guard, edit, send) {
-  const expected = () => revisionOf(guard.seenAt(edit.target));
   try {
-    return await send(expected(), false);
+    return await send(revisionOf(guard.seenAt(edit.target)));
   } catch (error) {
     // weir answers the deletion of a missing binding with 404.
     const isGone = !edit.wanted && error instanceof ApiError && error.status === 404;
-    const outcome = isStale(error) || isAlreadyDone(error) || isGone ? await guard.check(edit) : "seen";
-    if (outcome === "seen") throw error;
-    return outcome === "made" ? send(expected(), true) : null;
+    if ((isStale(error) || isGone) && (await guard.showsConflict(edit))) return null;
+    throw error;
   }
 }
 
@@ -148,7 +146,7 @@ async function save(page, guard, binding) {
     wanted: binding,
     retry: () => guard.node.closest("form")?.requestSubmit(),
   };
-  if ((await guard.check(edit)) === "conflict") return;
+  if (await guard.showsConflict(edit)) return;
   const { findings } = await preview(binding).catch(async (error) => {
     // A binding can be valid although its messages cannot be read, which this request tells apart.
     await post("bindings/check", {}, binding).catch(async (cause) => {
@@ -172,7 +170,7 @@ async function save(page, guard, binding) {
   ];
   const title = replaced ? "Replace the existing binding?" : "Save this binding?";
   confirm({ title, body, label: "Save", style: "primary" }, (change) =>
-    guarded(guard, edit, async (expect, isMade) => {
+    guarded(guard, edit, async (expect) => {
       const saved = await anyway.send((force) =>
         change("POST bindings", { expect, force, "allow-rejects": force }, binding),
       );
@@ -181,7 +179,7 @@ async function save(page, guard, binding) {
       go(
         topic && topic === binding.topic && from !== "bindings" ? href("topic", { topic }) : href("bindings"),
       );
-      return isMade ? "The binding was already saved" : announce(saved);
+      return announce(saved);
     }),
   );
 }
@@ -198,14 +196,13 @@ function remove(page, guard, binding) {
   const anyway = override();
   const body = [h("p", "", text), changePreview({ remove: [targetOf(binding)] }), anyway.node];
   confirm({ title: "Delete this binding?", body, label: "Delete" }, (change) =>
-    guarded(guard, edit, async (expect, isMade) => {
-      if (!isMade)
-        await anyway.send((isAllowed) =>
-          change("DELETE bindings", { ...targetOf(binding), expect, "allow-rejects": isAllowed }),
-        );
+    guarded(guard, edit, async (expect) => {
+      await anyway.send((isAllowed) =>
+        change("DELETE bindings", { ...targetOf(binding), expect, "allow-rejects": isAllowed }),
+      );
       forgetForm(page);
       go(href("bindings"));
-      return isMade ? "The binding was already deleted" : "Binding deleted";
+      return "Binding deleted";
     }),
   );
 }

@@ -82,7 +82,7 @@ pub(crate) async fn guard(
     let Some(change) = operation.filter(|it| !it.method.is_safe() && !only_reads) else {
         return Ok(super::copies::withhold(refusal_of_copies, next.run(request).await).await.into_response());
     };
-    let receipt = receipts::name(change, &access, &request);
+    let receipt = receipts::name(change, &access, &request)?;
     // In its own task, so that a client cannot keep a change out of the audit log by disconnecting.
     let response = tokio::spawn(async move {
         match receipt {

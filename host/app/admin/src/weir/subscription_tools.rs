@@ -13,7 +13,7 @@ use weir_filter::control::subscriber;
 use weir_inspect::{ConsumerStats, ToolError};
 use weir_model::ErrorCode;
 use weir_model::SubscriptionSummary;
-use weir_model::route::Expect;
+use weir_model::route::{Expect, NO_REVISION};
 use weir_model::routes::{AssignSubscription, DeleteSubscription, ListSubscriptions};
 use weir_plan::recovery::last_move;
 use weir_types::{Domain, TopicName};
@@ -237,9 +237,14 @@ pub(super) async fn assign(
 
     _: NoBody,
 ) -> ApiResult<StatusCode> {
-    let (admin, topic) = (&access.admin, parse("topic", &topic)?);
-    check_expected(admin, &expect, &topic, &subscription).await?;
+    let (admin, topic) = (&access.admin, parse::<TopicName>("topic", &topic)?);
     let partitions = admin.backend().partitions(&topic.base()).await?;
+    if let Some(first) = partitions.first().filter(|_| expect.is_some()) {
+        let record = admin.backend().roles(first, &subscription, true).await?.recorded;
+        let policy = admin.bindings.policy(first, None);
+        let served = record.as_ref().map_or(NO_REVISION, |it| policy.owner(it).unwrap_or_default());
+        expect::check(&expect, format!("the role of the subscription {subscription}"), served)?;
+    }
     let consumers = match find(admin, &partitions, &subscription).await {
         // Such a subscription exists only while it has consumers.
         Err(error) if error.status == StatusCode::NOT_FOUND && topic.domain() == Domain::NonPersistent => 0,

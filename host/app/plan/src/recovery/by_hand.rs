@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::slice::from_ref;
+use std::time::SystemTime;
 
 use weir_filter::observations::{Behaviour, Observation};
 use weir_filter::recovery::{RecoveryRequest, Since};
 use weir_filter::{Spans, retry_topics};
 use weir_inspect::{Positions, Start, ToolError};
-use weir_model::{Recovery, Rewind};
+use weir_model::{Recovery, Rewind, timestamp};
 use weir_types::{Position, TopicName};
 
 use super::checkpoint::Checkpoint;
@@ -17,6 +18,7 @@ use super::controls::SubscriptionId;
 use super::doubts::deletions;
 use super::driver::Outcome;
 use super::observed::Observed;
+use super::outcomes::record_recovered;
 use super::reports::CLOCK_MARGIN_MILLIS;
 use super::start::{Confirmation, Wanted, start_one};
 use super::stored::{
@@ -48,6 +50,7 @@ pub struct MissedSince {
 /// Fails if the topic's own recovery could not start. Whatever else is incomplete is part of the result.
 pub async fn recover_by_hand(requester: &Requester, missed: &MissedSince) -> PlanResult<Recovery> {
     let (instance, name, mut recovery) = (&requester.instance, &missed.subscription, Recovery::default());
+    let began = timestamp(SystemTime::now());
     instance.refresh().await?;
     let history = History::read(instance, SubscriptionId::new(&missed.topic, name), missed.time).await?;
     if history.was_sought && missed.starts.is_empty() {
@@ -73,6 +76,9 @@ pub async fn recover_by_hand(requester: &Requester, missed: &MissedSince) -> Pla
                     .push(format!("the retry topic {topic} was not recovered: {}", error.reason));
             }
         }
+    }
+    if missed.topic.partition().is_none() {
+        record_recovered(instance, began, &recovery.rewinds).await;
     }
     Ok(recovery)
 }

@@ -98,6 +98,7 @@ pub async fn after_rollback(
     recovers: bool,
 ) -> PlanResult<Recovery> {
     let (instance, owned, subject) = (&requester.instance, requester.instance.clone(), undone.subject.key());
+    let unchanged_since = is_unchanged.then_some(undone.since);
     let (mut recovery, all_wanted) = instance.blocking(move |_| plan(&owned, &undone, unconfirmed)).await?;
     recovery.unchanged = is_unchanged;
     if let Some(name) = &instance.own_broker
@@ -108,17 +109,13 @@ pub async fn after_rollback(
             .warnings
             .push(format!("each instance has its own topics, and only those of {name} were searched"));
     }
+    mark_recovered(instance, subject, unchanged_since, &mut recovery.rewinds).await;
     if !recovers || recovery.may_reveal || recovery.unconfirmed.is_some() {
-        if is_unchanged {
-            mark_recovered(instance, subject, &mut recovery.rewinds).await;
-        } else {
-            record_recovered(instance, subject, &[]).await;
-        }
         return Ok(recovery);
     }
-    let (mut rewinds, mut started) = (Vec::new(), Vec::new());
+    let (began, mut rewinds, mut started) = (timestamp(SystemTime::now()), Vec::new(), Vec::new());
     for (rewind, wanted) in recovery.rewinds.iter_mut().zip(all_wanted) {
-        let Some(wanted) = wanted else { continue };
+        let Some(wanted) = wanted.filter(|_| !rewind.rewound) else { continue };
         rewinds.push(rewind);
         started.push(wanted);
     }
@@ -126,7 +123,7 @@ pub async fn after_rollback(
     {
         Outcome::report(result, rewind);
     }
-    record_recovered(instance, subject, &recovery.rewinds).await;
+    record_recovered(instance, began, &recovery.rewinds).await;
     Ok(recovery)
 }
 

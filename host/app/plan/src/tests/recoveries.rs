@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use weir_filter::control::{Control, subscriber};
 use weir_filter::observations::Behaviour;
 use weir_filter::recovery::{PartitionRecovery, Phase, RecoveryRequest, RunningRecovery, ShownEntry, Since};
-use weir_filter::{Change, Spans};
+use weir_filter::{Change, Spans, revision};
 use weir_model::{Recovery, Rewind, timestamp};
 use weir_types::{MessagePosition, Position, SeekTo};
 
@@ -16,7 +16,7 @@ use super::fake_cluster::name;
 use super::{Site, TOPIC, assert_mentions, binding, bound, cel};
 use crate::PlanError;
 use crate::change::{Intent, make};
-use crate::recovery::{self, MissedSince, RewindRecord};
+use crate::recovery::{self, MissedSince, RewindRecord, Subject, Undone};
 
 type Event = fn(&mut Site);
 
@@ -168,6 +168,47 @@ fn recovery_skips_only_what_a_consumer_has_acknowledged_since_the_mistake() {
         assert!(rewind.rewound && !rewind.busy && rewind.problem.is_none(), "case {index}: {rewind:?}");
         let seeks = site.cluster.topic(TOPIC).subscription("s").seeks;
         assert_eq!(seeks, usize::from(!arriving.is_empty()), "case {index}");
+    }
+}
+
+#[test]
+fn repeated_rollback_leaves_out_only_a_complete_recovery_that_has_followed_it() {
+    let by_hand: fn(&Site, u64) = |site, time| drop(site.recover_since(time));
+    let since_later: fn(&Site, u64) = |site, time| drop(site.recover_since(time + 1));
+    // What happens before the rollback, whether that recovers, and what happens after it.
+    let cases = [
+        (None, true, None, true),
+        (None, false, Some(by_hand), true),
+        (None, false, None, false),
+        (None, false, Some(since_later), false),
+        (Some(by_hand), false, None, false),
+    ];
+    for (index, (before, recovers, after, is_left_out)) in cases.into_iter().enumerate() {
+        let site = Site::before_a_mistake();
+        site.bind(&bound(cel("false")));
+        let since = timestamp(SystemTime::now());
+        site.play("rr");
+        site.bind(&right());
+        let roll_back = |is_unchanged, recovers| {
+            next_millisecond();
+            let (right, state) = (binding(&right()), site.instance().bindings.draft(None));
+            let (subject, restored) = (Subject::Binding(right.id()), revision(Some(&right)));
+            let undone = Undone { subject, restored, since, state, is_removal: false };
+            let recovery = recovery::after_rollback(&site.requester, undone, None, is_unchanged, recovers);
+            site.runtime.block_on(recovery).unwrap().rewinds.remove(0)
+        };
+        let mistake_time = roll_back(false, false).mistake_time.unwrap();
+        before.iter().for_each(|event| event(&site, mistake_time));
+        roll_back(false, recovers);
+        after.iter().for_each(|event| event(&site, mistake_time));
+        let seeks = || site.cluster.topic(TOPIC).subscription("s").seeks;
+        let (earlier, rewind) = (seeks(), roll_back(true, true));
+        assert!(rewind.rewound, "case {index}: {rewind:?}");
+        assert_eq!(
+            (rewind.recovered_at.is_some(), seeks() == earlier),
+            (is_left_out, is_left_out),
+            "case {index}"
+        );
     }
 }
 

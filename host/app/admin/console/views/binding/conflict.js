@@ -29,17 +29,16 @@ export function conflictGuard(page, base) {
   // The target of a new binding can change.
   const seenAt = (/** @type {Target} */ target) => (base && isSameTarget(base, target) ? base : undefined);
 
-  /** Compares the active binding with the one that the user has seen, and shows a conflict. The outcome is `made` if
-   * the change is in effect already, as after a lost response.
-   * @param {Edit} edit
-   * @returns {Promise<"seen" | "made" | "conflict">} */
-  async function check({ target, wanted, retry }) {
+  /** Compares the active binding with the one that the user has seen, and shows a conflict. There is none if the change
+   * is in effect already.
+   * @param {Edit} edit */
+  async function showsConflict({ target, wanted, retry }) {
     const [seen, active] = [seenAt(target), await findBinding(target)];
     fill(node);
-    if (revisionOf(seen) === revisionOf(active)) return "seen";
+    if (revisionOf(seen) === revisionOf(active)) return false;
     if (isSameBinding(active, wanted) && active?.origin !== "file") {
       base = active;
-      return "made";
+      return false;
     }
     const discard = () => go(href("binding", { ...targetOf(active ?? target), from: page.params.from }));
     const insist = () => {
@@ -66,8 +65,8 @@ export function conflictGuard(page, base) {
       ),
     );
     node.scrollIntoView({ block: "nearest" });
-    return "conflict";
+    return true;
   }
 
-  return { node, check, seenAt, base: () => base };
+  return { node, showsConflict, seenAt, base: () => base };
 }

@@ -1,5 +1,5 @@
 // The dialogs that promote, roll back or remove an extension. Each shows what weir has found in a dry run, and its
-// confirmation applies only to the state of that run.
+// confirmation applies only to the state that the page has shown.
 
 import { post, revisionOf } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
@@ -24,7 +24,8 @@ export const configBlock = (config) => h("pre", "", pretty(config ?? {}));
 /** @param {Extension} extension
  * @param {{ action: "promote" | "remove" | "rollback", title: string, label: string, style?: string, text: Child, choice?: Child }} question
  * @param {(change: Change, params: { class: string, force: boolean, expect: string }) => Promise<string>} send */
-async function ask({ class: name, scope }, { action, text, choice, ...question }, send) {
+async function ask(extension, { action, text, choice, ...question }, send) {
+  const { class: name, scope } = extension;
   const request = post("extensions/{class}/preview", { class: name, change: action, scope });
   const preview = await stateFor(question.title, request);
   if (!preview) return;
@@ -43,7 +44,7 @@ async function ask({ class: name, scope }, { action, text, choice, ...question }
     obstacle && force.node,
   ];
   confirm({ ...question, body }, (change) =>
-    send(change, { class: name, force: force.read(), expect: preview.revision }),
+    send(change, { class: name, force: force.read(), expect: revisionOf(extension) }),
   );
 }
 

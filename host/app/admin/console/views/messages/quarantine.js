@@ -49,7 +49,7 @@ async function ask({ route, label, done, style, effect }, { topic, subscription,
   if (!found) return;
   if (!found.messages)
     return void dialog(title, h("p", "", "No such message is left. It has been released or dropped."));
-  const scope = `${plural(found.messages, "message")} of the subscription ${subscription} of ${shortTopic(topic)}`;
+  const scope = `${found.more ? "only the first " : ""}${plural(found.messages, "message")} of the subscription ${subscription} of ${shortTopic(topic)}`;
   const body = `This affects ${scope}${id ? "" : ", and none that is quarantined from now on"}. ${effect}`;
   confirm({ title, body, label, style }, async (change) => {
     const { messages, warnings } = await change(route, { ...selection, all: !id, expect: found.revision });

@@ -14,6 +14,9 @@ use crate::http::errors::{ApiError, ApiResult};
 use crate::http::expect;
 use crate::http::extractors::{parse, parse_optional};
 
+/// Number of messages at which a count stops. A gateway cannot read many more for one request.
+const MAX_COUNTED: usize = 50_000;
+
 /// Some quarantined messages of a subscription.
 pub(crate) struct Selection {
     pub(super) topic: TopicName,
@@ -48,7 +51,8 @@ impl Selection {
 
     pub(super) async fn summary(&self, admin: &Admin) -> ApiResult<QuarantineSummary> {
         let present = self.read(admin).await?;
-        Ok(QuarantineSummary { messages: present.len() as u64, revision: revision(&present) })
+        let more = present.len() == MAX_COUNTED;
+        Ok(QuarantineSummary { messages: present.len() as u64, more, revision: revision(&present) })
     }
 
     /// Narrows the selection to the messages that the caller has seen, and fails if any of them has gone.
@@ -61,7 +65,7 @@ impl Selection {
         Ok(Self { messages: Selected::Listed(seen.into_iter().map(|(_, id)| id).collect()), ..self })
     }
 
-    /// Returns the selected messages that have not been released, each with the time of its quarantine.
+    /// Returns the first selected messages that have not been released, each with the time of its quarantine.
     async fn read(&self, admin: &Admin) -> ApiResult<Vec<(u64, MessageId)>> {
         let (mut found, mut after) = (Vec::new(), None);
         loop {
@@ -70,14 +74,15 @@ impl Selection {
                 subscription: Some(self.subscription.clone()),
                 after,
             };
-            let page = admin.backend().quarantine().list(params, usize::MAX).await?;
+            let page = admin.backend().quarantine().list(params, MAX_COUNTED - found.len()).await?;
             for row in page.messages.iter().filter(|row| !row.released) {
                 let id: MessageId = row.id.parse().map_err(ApiError::internal)?;
                 if !matches!(&self.messages, Selected::Message(wanted) if !wanted.covers(&id)) {
                     found.push((row.quarantined_at, id));
                 }
             }
-            let Some(next) = page.next else { return Ok(found) };
+            let limit = if matches!(self.messages, Selected::Message(_)) { 1 } else { MAX_COUNTED };
+            let Some(next) = page.next.filter(|_| found.len() < limit) else { return Ok(found) };
             after = Some(next.parse().map_err(ApiError::internal)?);
         }
     }
