@@ -90,9 +90,6 @@ export async function meetOtherChanges(namespace) {
       await button("Show rewind").click();
       for (const text of ["were returned", /^returned at /]) await see(text, region("Rolled back"));
       assert.equal(await button("Rewind", region("Rolled back")).count(), 0);
-      await button("Roll back", row("2 · replaced")).click();
-      await confirm("Roll back");
-      await see("were returned", region("Rolled back"));
       await publish(topic, numbered(4));
       await receives(numbered(4));
     },

@@ -152,7 +152,6 @@ fn print_rewind(rewind: &Rewind) {
     let command = command(rewind);
     if rewind.rewound {
         let returning = match rewind.returning {
-            _ if rewind.recovered_at.is_some() => "has been recovered by an earlier request".to_owned(),
             Some(0) => "has missed no stored message that its filters now accept".to_owned(),
             Some(messages) => format!("gets {} back", output::pluralize(messages, "message", "messages")),
             None => "gets its missed messages back".to_owned(),
@@ -178,6 +177,9 @@ fn print_rewind(rewind: &Rewind) {
             output::line("    The topic still retains those messages.");
         }
         None => {}
+    }
+    if rewind.recovered_at.is_some() {
+        output::line("    An earlier request has returned them, so this would deliver them again.");
     }
     if rewind.cumulative {
         output::line(

@@ -96,7 +96,7 @@ pub struct Rewind {
     pub cumulative: bool,
     /// Whether the server has rewound it, or has found that it lacks no message.
     pub rewound: bool,
-    /// If an earlier request has returned its messages since the rollback, when that was. It is then `rewound`.
+    /// If an earlier request has returned its messages since the rollback, when that was. Another recovery repeats them.
     pub recovered_at: Option<u64>,
     /// The number of acknowledged messages that it then gets. They include any whose acknowledgement weir has forgotten. `None` if
     /// they were not counted, as in a full rewind.

@@ -19,7 +19,7 @@ export function recoveryChoice(hasVerdicts = true) {
 
 /** Whether consumers may undo what weir has done, or it has done nothing.
  * @param {Rewind} row */
-const isOpen = (row) => !row.rewound || row.busy || row.problem !== null;
+const isOpen = (row) => !row["recovered-at"] && (!row.rewound || row.busy || row.problem !== null);
 
 /** @param {Rewind} row */
 function stateOf(row) {
@@ -58,7 +58,7 @@ function rewindList(page, { rewinds }, redraw) {
   /** @param {Rewind} row */
   const open = (row) =>
     rewind(page.session, row, row.position, row["mistake-time"], (result) => {
-      Object.assign(row, result);
+      Object.assign(row, result, { missing: [...row.missing, ...result.missing] });
       redraw();
     });
   const list = localList(page, {
@@ -90,7 +90,9 @@ function summaryOf({ since, rewinds, resets, unchanged }) {
   if (!rewinds.length) return "weir has found no subscription that has missed messages.";
   if (rewinds.some(isOpen))
     return `${rejected} stay acknowledged ${unchanged ? "unless a rewind has returned them" : "until a rewind returns them"}.`;
-  return `${rejected} ${rewinds.every((row) => row["recovered-at"]) ? "were returned" : "return as the list shows"}.`;
+  return rewinds.some((row) => row["recovered-at"])
+    ? `${rejected} were returned, up to the time in the list. For any that are missing since then, rewind on the topic's page.`
+    : `${rejected} return as the list shows.`;
 }
 
 /** @param {Page} page

@@ -78,7 +78,7 @@ pub async fn recover_by_hand(requester: &Requester, missed: &MissedSince) -> Pla
         }
     }
     if missed.topic.partition().is_none() {
-        record_recovered(instance, began, &recovery.rewinds).await;
+        record_recovered(instance, began, &recovery).await;
     }
     Ok(recovery)
 }

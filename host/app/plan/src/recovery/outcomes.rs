@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
-use weir_model::{Rewind, timestamp};
+use weir_model::{Recovery, Rewind, timestamp};
 use weir_types::TopicName;
 
 use super::controls::SubscriptionId;
@@ -81,17 +81,23 @@ pub(super) async fn record_moves(instance: &Instance, moved: impl IntoIterator<I
     write(instance, MOVES, moved.into_iter().map(|it| (key(it), now)).collect()).await;
 }
 
-/// Records the recoveries, each of all partitions of its topic, that have left nothing to do.
-pub(super) async fn record_recovered(instance: &Instance, began: u64, rewinds: &[Rewind]) {
-    let complete = rewinds.iter().filter(|it| it.rewound && !it.busy && it.problem.is_none());
+/// Records the recoveries, each of all partitions of its topic, that have left nothing to do. A warning can mean that a
+/// partition was not read, or that the filters still reject the messages.
+pub(super) async fn record_recovered(instance: &Instance, began: u64, recovery: &Recovery) {
+    if !recovery.warnings.is_empty() || !recovery.commands.is_empty() {
+        return;
+    }
+    let complete = recovery.rewinds.iter().filter(|it| it.rewound && !it.busy && it.problem.is_none());
     let note =
         |it: &Rewind| Recovered { began, mistake_time: it.mistake_time, position: it.position.clone() };
-    let new = complete.filter(|it| it.recovered_at.is_none() && !it.position.is_empty());
+    let new = complete.filter(|it| !it.position.is_empty());
     write(instance, RECOVERED, new.map(|it| (key_of(it), note(it))).collect()).await;
 }
 
 /// Marks the rewinds that have been carried out since a rollback, or takes note of the rollback if it is new. An earlier
 /// recovery does not count, because the wrong state can have rejected its messages again.
+///
+/// A mark never prevents a recovery, because the messages can have expired or been rejected since.
 ///
 /// `unchanged_since` is when the restored version was replaced, if an earlier request has restored it.
 pub(super) async fn mark_recovered(
@@ -115,7 +121,6 @@ pub(super) async fn mark_recovered(
             && note.position.split(',').all(|id| rewind.position.split(',').any(|other| other == id))
         {
             rewind.recovered_at = Some(note.began);
-            (rewind.rewound, rewind.busy, rewind.cumulative) = (true, false, false);
         }
     }
 }

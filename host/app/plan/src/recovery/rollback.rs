@@ -115,7 +115,8 @@ pub async fn after_rollback(
     }
     let (began, mut rewinds, mut started) = (timestamp(SystemTime::now()), Vec::new(), Vec::new());
     for (rewind, wanted) in recovery.rewinds.iter_mut().zip(all_wanted) {
-        let Some(wanted) = wanted.filter(|_| !rewind.rewound) else { continue };
+        let Some(wanted) = wanted else { continue };
+        rewind.recovered_at = None;
         rewinds.push(rewind);
         started.push(wanted);
     }
@@ -123,7 +124,7 @@ pub async fn after_rollback(
     {
         Outcome::report(result, rewind);
     }
-    record_recovered(instance, began, &recovery.rewinds).await;
+    record_recovered(instance, began, &recovery).await;
     Ok(recovery)
 }
 

@@ -172,7 +172,7 @@ fn recovery_skips_only_what_a_consumer_has_acknowledged_since_the_mistake() {
 }
 
 #[test]
-fn repeated_rollback_leaves_out_only_a_complete_recovery_that_has_followed_it() {
+fn repeated_rollback_shows_a_recovery_that_has_followed_it_and_can_still_recover() {
     let by_hand: fn(&Site, u64) = |site, time| drop(site.recover_since(time));
     let since_later: fn(&Site, u64) = |site, time| drop(site.recover_since(time + 1));
     // What happens before the rollback, whether that recovers, and what happens after it.
@@ -183,7 +183,7 @@ fn repeated_rollback_leaves_out_only_a_complete_recovery_that_has_followed_it() 
         (None, false, Some(since_later), false),
         (Some(by_hand), false, None, false),
     ];
-    for (index, (before, recovers, after, is_left_out)) in cases.into_iter().enumerate() {
+    for (index, (before, recovers, after, is_shown)) in cases.into_iter().enumerate() {
         let site = Site::before_a_mistake();
         site.bind(&bound(cel("false")));
         let since = timestamp(SystemTime::now());
@@ -201,14 +201,11 @@ fn repeated_rollback_leaves_out_only_a_complete_recovery_that_has_followed_it() 
         before.iter().for_each(|event| event(&site, mistake_time));
         roll_back(false, recovers);
         after.iter().for_each(|event| event(&site, mistake_time));
-        let seeks = || site.cluster.topic(TOPIC).subscription("s").seeks;
-        let (earlier, rewind) = (seeks(), roll_back(true, true));
-        assert!(rewind.rewound, "case {index}: {rewind:?}");
-        assert_eq!(
-            (rewind.recovered_at.is_some(), seeks() == earlier),
-            (is_left_out, is_left_out),
-            "case {index}"
-        );
+        assert_eq!(roll_back(true, false).recovered_at.is_some(), is_shown, "case {index}");
+        // The returned messages have expired.
+        (1..3).for_each(|entry| site.cluster.topic(TOPIC).subscription("s").acknowledge(entry));
+        assert!(roll_back(true, true).rewound, "case {index}");
+        assert_eq!(site.arriving(), [1, 2], "case {index}");
     }
 }
 
