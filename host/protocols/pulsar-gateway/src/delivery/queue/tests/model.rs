@@ -760,6 +760,7 @@ impl World {
                 let is_final = self.withheld.contains(&message) || self.done.contains(&message);
                 let difference = || self.history.explain_loss(&self.client, message.0);
                 assert!(is_final || difference().is_some(), "{message:?} is lost");
+                self.recoveries.lost_by_client.extend((!is_final).then_some(message));
             }
         }
     }

@@ -33,6 +33,8 @@ pub(super) struct Recoveries {
     awaited: Option<HashSet<Id>>,
     /// The messages that have reached the application, or its own dead-letter topic.
     pub(super) arrived: HashSet<Id>,
+    /// Those that the client has acknowledged unseen, in a [known] difference.
+    pub(super) lost_by_client: HashSet<Id>,
     /// Those that a connection has shown outside a recovery, although an earlier one had given the same client their entry
     /// without them. The client's acknowledgement may be for that copy, and no instance can tell.
     ambiguous: HashSet<Id>,
@@ -150,12 +152,10 @@ impl World {
         };
         let wanted = Vec::from_iter(all_ids(&self.case.fates).filter(is_wanted));
         self.settle();
-        let Recoveries { arrived, done, ambiguous, .. } = &self.recoveries;
+        let Recoveries { arrived, done, ambiguous, lost_by_client, .. } = &self.recoveries;
         for id in wanted {
-            // A client that merges two numberings acknowledges the wrong message, also if that is rejected at the time.
-            let is_merged = self.history.explain_loss(&self.client, id.0).is_some();
             assert!(
-                arrived.contains(&id) || done.contains(&id) || ambiguous.contains(&id) || is_merged,
+                [arrived, done, ambiguous, lost_by_client].iter().any(|set| set.contains(&id)),
                 "{id:?} is missed"
             );
         }
