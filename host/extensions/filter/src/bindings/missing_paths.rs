@@ -73,7 +73,7 @@ struct PathReader {
 type Step = (Option<String>, Option<BindingId>, PathReader);
 
 impl Bindings {
-    /// Repeats [`learn_paths`](Self::learn_paths). Returns only after a panic.
+    /// Repeats `learn_paths`. Returns only after a panic.
     pub async fn follow_paths(self: Arc<Self>) {
         let learn = |bindings: Arc<Self>| tokio::task::spawn_blocking(move || bindings.learn_paths());
         while learn(Arc::clone(&self)).await.is_ok() {
