@@ -109,7 +109,7 @@ pub(super) enum Extension {
         #[arg(long, conflicts_with_all = ["force", "to", "rewind"])]
         accept: bool,
         /// Restore this version from weir extension show, and discard the later ones. With --config, restore this
-        /// configuration. Safe to repeat.
+        /// configuration. Safe to repeat without --rewind.
         #[arg(long, value_name = "VERSION")]
         to: Option<String>,
         /// Restore the previous configuration instead of the previous version. Each repetition goes further back, unless

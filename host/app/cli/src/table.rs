@@ -47,7 +47,7 @@ pub(super) enum Table {
     Rollback {
         #[command(flatten)]
         table: Name,
-        /// Restore this version from weir table show, and discard the later ones. Safe to repeat.
+        /// Restore this version from weir table show, and discard the later ones. Safe to repeat without --rewind.
         #[arg(long, value_name = "VERSION")]
         to: Option<String>,
         #[command(flatten)]
